@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_given_back_though_something_always_waits() {
+    fn written_bytes_are_freed_while_others_still_wait() {
         let mut out = OutBuffer::default();
         out.put(&[0; 1_000]);
         for round in 0..10_000_u32 {
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_sent_two_small_answers_keeps_nothing_and_who_gets_messages_their_buffer() {
+    fn a_buffer_is_kept_for_messages_but_not_for_two_small_answers() {
         let mut out = OutBuffer::default();
         for size in [4, 5] {
             out.put(&[0; 8][..size]);

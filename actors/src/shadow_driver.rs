@@ -1,7 +1,7 @@
-//! The shadow hub between its clients and the disk, without threads, sockets or clocks. The node and the simulator drive it.
+//! The shadow service between its clients and the disk, without threads, sockets or clocks. The node and the simulator drive it.
 //!
 //! ```text
-//!  requests, peers' frames, ticks ─▶ Hub ─rows─▶ write ─▶ store … synced ─▶ release ─▶ poll_action
+//!  requests, peers' frames, ticks ─▶ ShadowService ─rows─▶ write ─▶ store … synced ─▶ release ─▶ poll_action
 //! ```
 //! After each change call [`ShadowDriver::write`] and [`ShadowDriver::release`], then carry out every action.
 
@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use outpost_model::{NodeId, Now, QoS};
 use outpost_mqtt::packet::ReasonCode;
 use outpost_shadow::{
-    Effect, Event, Hub, Output, PeerError, RequestKind, ShadowKey, ShadowsLeft, parse_topic,
+    Effect, Event, Output, PeerError, RequestKind, ShadowKey, ShadowService, ShadowsLeft,
+    parse_topic,
 };
 use outpost_store::{Batch, Lsn, Op, Space, Store, SubmitError};
 use tracing::warn;
@@ -20,14 +21,14 @@ use crate::shard::LocalPublish;
 /// Name in a shadow's history for a client that came by HTTP.
 const HTTP_CLIENT: &str = "(http)";
 
-/// The shard's request for [`Hub::catch_up`], with the peer's id and a number as payload. A client's message on this topic is
+/// The shard's request for [`ShadowService::catch_up`], with the peer's id and a number as payload. A client's message on this topic is
 /// no request.
 pub(crate) const CATCH_UP_TOPIC: &str = "$shadows/catch-up";
 
-/// The shard's request for [`Hub::resend_delta`], with the `update` topic of the shadow as payload.
+/// The shard's request for [`ShadowService::resend_delta`], with the `update` topic of the shadow as payload.
 pub(crate) const RESEND_TOPIC: &str = "$shadows/resend";
 
-/// The shard's request for [`Hub::handle_foreign`] has this before the topic of the message.
+/// The shard's request for [`ShadowService::handle_foreign`] has this before the topic of the message.
 pub(crate) const FOREIGN_TOPICS: &str = "$shadows/foreign/";
 
 #[derive(Debug)]
@@ -51,7 +52,7 @@ pub enum Action {
     },
     /// Send a frame to a peer. When the link has no room for the frame, close the link.
     ToPeer(NodeId, Vec<u8>),
-    /// Close the link to a peer that broke the protocol. The hub ignores the peer for a while.
+    /// Close the link to a peer that broke the protocol. The service ignores the peer for a while.
     Refused(NodeId, PeerError),
     /// After [`Event::QuarantineOver`] and [`Event::SetBack`] links must restart. [`Event::CaughtUp`] is for
     /// [`crate::shard::Shard::shadows_caught_up`].
@@ -88,14 +89,14 @@ struct Unwritten {
     outputs: Vec<Output>,
 }
 
-/// The hub with its open requests and its commits that are not durable yet.
+/// The service with its open requests and its commits that are not durable yet.
 pub struct ShadowDriver {
-    hub: Hub,
+    service: ShadowService,
     requesters: HashMap<u64, Requester>,
     next_id: u64,
     unwritten: Option<Unwritten>,
     waiting: VecDeque<Waiting>,
-    /// The number of the last batch of the hub.
+    /// The number of the last batch of the service.
     last: Lsn,
     /// The store has stopped: updates are refused.
     failed: bool,
@@ -105,10 +106,10 @@ pub struct ShadowDriver {
 }
 
 impl ShadowDriver {
-    /// Drives a hub that has loaded its rows.
-    pub fn new(hub: Hub) -> Self {
+    /// Drives a service that has loaded its rows.
+    pub fn new(service: ShadowService) -> Self {
         Self {
-            hub,
+            service,
             requesters: HashMap::new(),
             next_id: 1,
             unwritten: None,
@@ -120,17 +121,17 @@ impl ShadowDriver {
         }
     }
 
-    pub fn reconfigure(&mut self, config: outpost_shadow::HubConfig) {
-        self.hub.reconfigure(config);
+    pub fn reconfigure(&mut self, config: outpost_shadow::ShadowConfig) {
+        self.service.reconfigure(config);
     }
 
-    pub fn hub(&self) -> &Hub {
-        &self.hub
+    pub fn service(&self) -> &ShadowService {
+        &self.service
     }
 
-    /// The hub, for everything but requests and frames.
-    pub fn hub_mut(&mut self) -> &mut Hub {
-        &mut self.hub
+    /// The service, for everything but requests and frames.
+    pub fn service_mut(&mut self) -> &mut ShadowService {
+        &mut self.service
     }
 
     pub fn is_idle(&self) -> bool {
@@ -148,14 +149,14 @@ impl ShadowDriver {
     ) {
         if let (CATCH_UP_TOPIC, ([peer, number], _)) = (topic, payload.as_chunks::<8>()) {
             let peer = NodeId(u64::from_be_bytes(*peer));
-            return self.hub.catch_up(peer, u64::from_be_bytes(*number), now);
+            return self.service.catch_up(peer, u64::from_be_bytes(*number), now);
         }
         if topic == RESEND_TOPIC {
             let shadow = std::str::from_utf8(payload).ok().and_then(parse_topic);
-            return shadow.into_iter().for_each(|(key, _)| self.hub.resend_delta(&key, now));
+            return shadow.into_iter().for_each(|(key, _)| self.service.resend_delta(&key, now));
         }
         if let Some(topic) = topic.strip_prefix(FOREIGN_TOPICS) {
-            self.hub.handle_foreign(client, topic, payload, now);
+            self.service.handle_foreign(client, topic, payload, now);
             return self.ack_request(request_id, ReasonCode::Success);
         }
         let Some((key, kind)) = parse_topic(topic) else {
@@ -163,7 +164,7 @@ impl ShadowDriver {
             return self.ack_request(request_id, ReasonCode::Success);
         };
         if kind == RequestKind::Update && *client == *key.thing {
-            self.hub.device_here(&key, now);
+            self.service.device_here(&key, now);
         }
         let id = self.new_request(Requester::Client { request_id });
         let client = (!client.is_empty()).then(|| client.to_owned());
@@ -200,19 +201,19 @@ impl ShadowDriver {
         id
     }
 
-    /// Hands the homes of this node to a node that stays, see [`Hub::leave`].
+    /// Hands the homes of this node to a node that stays, see [`ShadowService::leave`].
     pub fn leave(&mut self, to: Option<NodeId>, now: Now) -> ShadowsLeft {
-        self.hub.leave(to, now)
+        self.service.leave(to, now)
     }
 
     pub fn peer_frame(&mut self, peer: NodeId, frame: &[u8], now: Now) {
-        if let Err(error) = self.hub.handle_peer_frame(peer, frame, now) {
-            self.hub.quarantine(peer, &error, now);
+        if let Err(error) = self.service.handle_peer_frame(peer, frame, now) {
+            self.service.quarantine(peer, &error, now);
             self.actions.push_back(Action::Refused(peer, error));
         }
     }
 
-    /// Gives the hub's rows to the store.
+    /// Gives the service's rows to the store.
     pub fn write(&mut self, store: &dyn Store) -> Written {
         loop {
             let Some(next) = self.unwritten.take().or_else(|| self.take_commits()) else {
@@ -245,7 +246,7 @@ impl ShadowDriver {
             waiting.outputs.into_iter().for_each(|output| self.output(output));
         }
         if let Some(commit) = durable {
-            self.hub.synced(commit);
+            self.service.synced(commit);
         }
     }
 
@@ -278,9 +279,9 @@ impl ShadowDriver {
         now: Now,
     ) {
         if kind != RequestKind::Get || !self.is_stalled {
-            return self.hub.handle_request(key, kind, payload, id, client, now);
+            return self.service.handle_request(key, kind, payload, id, client, now);
         }
-        for output in self.hub.get_stored(&key, payload, id, now) {
+        for output in self.service.get_stored(&key, payload, id, now) {
             self.output(output);
         }
         // A persistent session could not store an answer of QoS 1.
@@ -289,10 +290,10 @@ impl ShadowDriver {
         }
     }
 
-    /// Joins the hub's commits. A shadow that several of them change is written once.
+    /// Joins the service's commits. A shadow that several of them change is written once.
     fn take_commits(&mut self) -> Option<Unwritten> {
         let (mut last, mut all_rows, mut outputs) = (None, BTreeMap::new(), Vec::new());
-        while let Some(effect) = self.hub.poll_effect() {
+        while let Some(effect) = self.service.poll_effect() {
             match effect {
                 Effect::Now(output) => self.output(output),
                 Effect::Commit { number, rows, mut then } => {
@@ -377,7 +378,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use outpost_model::Hlc;
-    use outpost_shadow::{HubConfig, Limits, Rules};
+    use outpost_shadow::{Limits, Rules, ShadowConfig};
     use outpost_store::{FaultPlan, MemoryStore};
 
     use super::*;
@@ -387,14 +388,14 @@ mod tests {
     const ON: &[u8] = br#"{"state":{"reported":{"on":true}}}"#;
 
     fn driver() -> ShadowDriver {
-        let config = HubConfig {
+        let config = ShadowConfig {
             node: NodeId::from_name("edge"),
             node_name: "edge".to_owned(),
             limits: Limits::default(),
             hlc_ahead_ms_max: 60_000,
             rules: Rules::default(),
         };
-        ShadowDriver::new(Hub::new(config, 1, Hlc::default()))
+        ShadowDriver::new(ShadowService::new(config, 1, Hlc::default()))
     }
 
     /// The acknowledgements and the last levels of published topics, in order.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  supervisor ─┬─ shard (runs its cells on a thread of its own)
-//!              ├─ shadow hub
+//!              ├─ shadow service
 //!              └─ tasks: bridges, sinks, revocations, health checks, …
 //! ```
 //! A child that fails is restarted by the same policy as a cell ([`outpost_flow::restart`]); its siblings do not notice.
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_asks_and_goes_away_does_no_harm() {
+    async fn a_caller_that_drops_its_reply_does_not_fail_the_tree() {
         let (starts, actor) = (Arc::default(), Arc::default());
         let children = vec![fragile("one", &starts, &actor)];
         let tree = Tree::start(children, RestartPolicy::default(), Outages::default())

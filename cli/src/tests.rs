@@ -21,7 +21,7 @@ fn shell_words(line: &str) -> Vec<String> {
 }
 
 #[test]
-fn what_fingers_type_for_mosquitto_pub_is_taken() {
+fn the_usual_options_of_mosquitto_pub_are_accepted() {
     for flags in [
         "-t a -m x",
         "-h host -p 1884 -t a/b -m 21.5 -q 1 -r",
@@ -46,7 +46,7 @@ fn what_fingers_type_for_mosquitto_pub_is_taken() {
 }
 
 #[test]
-fn what_fingers_type_for_mosquitto_sub_is_taken() {
+fn the_usual_options_of_mosquitto_sub_are_accepted() {
     for flags in [
         "-t # -v",
         "-t a -t b/+ -T b/x -q 2 -C 3 -W 5",

@@ -202,7 +202,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn who_was_refused_is_told_so_first() {
+    fn a_refusal_of_the_client_is_printed_first() {
         let body = json!({
             "name": "dev",
             "client": { "session": null, "recent": [{

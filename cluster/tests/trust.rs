@@ -220,7 +220,7 @@ fn a_ca_is_made_once_and_its_key_is_private() {
 }
 
 #[test]
-fn what_the_ca_issues_keeps_the_rules_of_spiffe() {
+fn issued_certificates_follow_the_rules_of_spiffe() {
     use outpost_security::identity::{Identity, IdentityError, IdentityKind};
     use rustls::pki_types::CertificateDer;
     use rustls::pki_types::pem::PemObject;

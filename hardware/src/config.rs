@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_known_beforehand_is_checked() {
+    fn settings_are_checked_before_a_device_is_opened() {
         for (more, expected) in [
             ("name = 'a/b'", ConfigError::Name("a/b".into())),
             ("name = '+'", ConfigError::Name("+".into())),

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use ractor::ActorRef;
 use tracing::{error, info, warn};
 
-use core_settings::{hub_config, shard_config};
+use core_settings::{shadow_config, shard_config};
 use ports::Ports;
 
 use crate::audit::{Audit, Upkeep};
@@ -60,7 +60,7 @@ mod quotas;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reasons why a node did not start. Nothing runs then, and the data on disk is untouched. Only the store, the data
-/// thread and the shadow hub prevent a start. Every other part is tried again later, see [`Problems`].
+/// thread and the shadow service prevent a start. Every other part is tried again later, see [`Problems`].
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("cannot open the store in {path}: {source}", path = path.display())]
@@ -205,7 +205,7 @@ impl Node {
             probe: hooks.probe.clone(),
         };
         let shadow_spec = ShadowSpec {
-            hub: hub_config(&config, id),
+            config: shadow_config(&config, id),
             store: Arc::clone(&store),
             data_thread: data_thread.clone(),
             links: Arc::new(links.clone()),
@@ -222,7 +222,7 @@ impl Node {
             audit: audit.clone(),
             store_id: store.store_id(),
             shard_config,
-            hub_config,
+            shadow_config,
             data_thread: data_thread.clone(),
             shadows: shadows.clone(),
             listeners: listeners.clone(),
@@ -422,7 +422,7 @@ async fn open_registry(
     opened.map_err(|why| StartError::Part(format!("cannot load the registry: {why}")))
 }
 
-/// Passes the store's events on to the shard and the hub.
+/// Passes the store's events on to the shard and the shadow service.
 fn watch_store(
     store: &Arc<DiskStore>,
     data_thread: &DataThreadHandle,
@@ -443,7 +443,7 @@ fn watch_store(
             }
         };
         data_thread.store_event(event);
-        // The hub reads the store's state after each command, so a full queue loses nothing.
+        // The shadow service reads the store's state after each command, so a full queue loses nothing.
         if shadows.awaits_sync() || !matches!(command, ShadowCommand::Synced) {
             shadows.try_send(command);
         }
@@ -456,7 +456,7 @@ fn watch_store(
 
 /// A child that restarts takes its settings from the configuration in force.
 fn children(data_thread: DataThreadSpec, shadows: ShadowSpec, live: &LiveConfig) -> Vec<ChildSpec> {
-    let (for_shard, for_hub) = (live.clone(), live.clone());
+    let (for_shard, for_shadows) = (live.clone(), live.clone());
     let start_data_thread = move |supervisor| {
         let mut spec = data_thread.clone();
         spec.shard = shard_config(&for_shard.borrow(), spec.shard.node, spec.shard.store_id);
@@ -465,7 +465,7 @@ fn children(data_thread: DataThreadSpec, shadows: ShadowSpec, live: &LiveConfig)
     };
     let start_shadows = move |supervisor| {
         let mut spec = shadows.clone();
-        spec.hub = hub_config(&for_hub.borrow(), spec.hub.node);
+        spec.config = shadow_config(&for_shadows.borrow(), spec.config.node);
         Box::pin(ShadowActor::start(spec, supervisor))
             as std::pin::Pin<Box<dyn Future<Output = _> + Send>>
     };

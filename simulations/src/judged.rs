@@ -172,7 +172,7 @@ impl World {
                 let write = &self.history.shadow_writes[&stream.labels[0]];
                 let document = documents.entry(&write.thing).or_insert_with(|| {
                     let json = self.nodes[node]
-                        .hub()?
+                        .service()?
                         .document(&ShadowKey::classic(&write.thing), self.now_at(node))?;
                     serde_json::from_slice::<Value>(&json).ok()
                 });

@@ -2,11 +2,11 @@
 //! from a seed. The same seed gives the same run, to the last byte.
 //!
 //! ```text
-//!  workload ─▶ clients ⇄ bytes ⇄ Node(Shard, Hub, Disk) ⇄ frames ⇄ Node …      faults strike all of them
+//!  workload ─▶ clients ⇄ bytes ⇄ Node(Shard, ShadowService, Disk) ⇄ frames ⇄ Node …      faults strike all of them
 //!                 └──────────── history ◀───── versions ─────────┘
 //!                                  └─▶ the judge and the checkers, once everything is healed and at rest
 //! ```
-//! What is real: the shard, the shadow hub, the rule engine, the MQTT codec, the peers' protocol, the memory store. What is played: sockets,
+//! What is real: the shard, the shadow service, the rule engine, the MQTT codec, the peers' protocol, the memory store. What is played: sockets,
 //! QUIC, disks, clocks and threads.
 
 pub mod checkers;

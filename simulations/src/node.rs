@@ -1,4 +1,4 @@
-//! One node: the real cores (shard and shadow hub) and the driver's part, which in production threads and sockets play.
+//! One node: the real cores (shard and shadow service) and the driver's part, which in production threads and sockets play.
 //!
 //! ```text
 //!  bytes, frames, ticks ─▶ Shard ──Event──▶ Wanted: bytes to clients, frames to peers
@@ -17,7 +17,7 @@ use outpost_actors::shard::{ConnId, Paging, Shard, ShardConfig, ShardStats, Wait
 use outpost_flow::QueueFull;
 use outpost_membership::PeerFrame;
 use outpost_model::{Hlc, NodeId, Now, TopicFilter};
-use outpost_shadow::{Hub, HubConfig, Limits, ShadowRows};
+use outpost_shadow::{Limits, ShadowConfig, ShadowRows, ShadowService};
 use outpost_store::{Lsn, Space, Store};
 
 use crate::Mutant;
@@ -172,14 +172,14 @@ impl Node {
         if let Some(rules) = &mut self.rules {
             rules.start(&self.name, &mut shard, &*self.disk, random, now);
         }
-        let config = HubConfig {
+        let config = ShadowConfig {
             node: self.id,
             node_name: self.name.clone(),
             limits,
             hlc_ahead_ms_max: 300_000,
             rules: outpost_shadow::Rules::default(),
         };
-        let mut hub = Hub::new(config, random, Hlc::default());
+        let mut hub = ShadowService::new(config, random, Hlc::default());
         hub.read_rows_from(Box::new(StoredRows(self.disk.clone())));
         for ((space, key), value) in self.disk.rows() {
             if space == Space::Shadows
@@ -323,12 +323,12 @@ impl Node {
         let relayed = state == PeerState::Relayed;
         if relayed || state == PeerState::Linked {
             process.shard.peer_reached(peer, relayed, now);
-            let hub = process.shadows.hub_mut();
+            let hub = process.shadows.service_mut();
             hub.set_store_id(process.shard.store_id(), now);
             hub.peer_reached(peer, relayed, now);
         } else {
             process.shard.peer_down(peer, now);
-            process.shadows.hub_mut().peer_down(peer, now);
+            process.shadows.service_mut().peer_down(peer, now);
         }
     }
 
@@ -338,7 +338,7 @@ impl Node {
         }
         let Some(process) = self.process.as_mut() else { return };
         if let PeerFrame::Clock { ms, .. } = frame {
-            process.shadows.hub_mut().peer_clock(peer, ms, now);
+            process.shadows.service_mut().peer_clock(peer, ms, now);
         }
         let result = match frame {
             PeerFrame::Shadow(bytes) => {
@@ -355,7 +355,7 @@ impl Node {
     pub fn clock_set(&mut self, step_ms: u64, now: Now) {
         let Some(process) = self.process.as_mut() else { return };
         process.shard.handle_clock_set(now);
-        process.shadows.hub_mut().handle_clock_set(now);
+        process.shadows.service_mut().handle_clock_set(now);
         self.wanted.extend((step_ms >= RELINK_STEP_MS).then_some(Wanted::Relink(None)));
     }
 
@@ -364,15 +364,15 @@ impl Node {
         if process.shard.next_tick_ms().is_some_and(|due| due <= now.mono_ms) {
             process.shard.tick(now);
         }
-        if process.shadows.hub().next_tick_ms(now).is_some_and(|due| due <= now.mono_ms) {
-            process.shadows.hub_mut().handle_tick(now);
+        if process.shadows.service().next_tick_ms(now).is_some_and(|due| due <= now.mono_ms) {
+            process.shadows.service_mut().handle_tick(now);
         }
     }
 
     /// When [`Node::tick`] has work, in milliseconds of the monotonic clock.
     pub fn next_tick_ms(&self, now: Now) -> Option<u64> {
         let process = self.process.as_ref()?;
-        let timers = [process.shard.next_tick_ms(), process.shadows.hub().next_tick_ms(now)];
+        let timers = [process.shard.next_tick_ms(), process.shadows.service().next_tick_ms(now)];
         timers.into_iter().flatten().min()
     }
 
@@ -415,12 +415,12 @@ impl Node {
         self.process.as_ref().is_some_and(|process| process.shard.queue(client_id).is_some())
     }
 
-    pub fn hub(&self) -> Option<&Hub> {
-        self.process.as_ref().map(|process| process.shadows.hub())
+    pub fn service(&self) -> Option<&ShadowService> {
+        self.process.as_ref().map(|process| process.shadows.service())
     }
 
-    pub fn cores(&mut self) -> Option<(&mut Shard, &mut Hub)> {
-        self.process.as_mut().map(|process| (&mut process.shard, process.shadows.hub_mut()))
+    pub fn cores(&mut self) -> Option<(&mut Shard, &mut ShadowService)> {
+        self.process.as_mut().map(|process| (&mut process.shard, process.shadows.service_mut()))
     }
 
     /// Nothing waits for the disk and nothing for a slow reader.

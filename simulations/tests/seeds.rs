@@ -54,7 +54,7 @@ fn clients_find_what_they_had_wherever_they_come_back() {
 }
 
 #[test]
-fn what_a_restored_or_copied_disk_acknowledges_arrives() {
+fn messages_that_a_restored_or_copied_disk_acknowledges_arrive() {
     let options = Options { restore: true, ..Options::default() };
     assert_eq!(failures(0..10, options), "");
 }

@@ -1,7 +1,7 @@
 //! Durable storage: one trait, a common test suite, and two implementations.
 //!
 //! ```text
-//!  shard, shadow hub, link ──submit(batch)──▶ Store ──(group commit, fdatasync)──▶ disk
+//!  shard, shadow service, link ──submit(batch)──▶ Store ──(group commit, fdatasync)──▶ disk
 //!            ▲                                  │
 //!            └────── listener(Synced(lsn)) ◀────┘   acknowledgements leave only now
 //! ```

@@ -31,7 +31,7 @@ pub const BACKLOG: usize = 4096;
 /// # Panics
 /// When the store violates the contract of [`Store`].
 pub fn run<B: Bed>(make: impl Fn() -> B) {
-    what_was_synced_is_there(&mut make());
+    synced_rows_can_be_read(&mut make());
     numbers_count_up_from_one(&mut make());
     the_last_change_wins(&mut make());
     a_batch_reaches_every_space(&mut make());
@@ -45,7 +45,7 @@ pub fn run<B: Bed>(make: impl Fn() -> B) {
     large_values_are_kept(&mut make());
 }
 
-fn what_was_synced_is_there(bed: &mut impl Bed) {
+fn synced_rows_can_be_read(bed: &mut impl Bed) {
     let lsn = bed
         .store()
         .submit(vec![put(Space::Retained, "plant/1", "20")])

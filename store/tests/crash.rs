@@ -23,7 +23,7 @@ const WINDOW: u64 = 40;
 const IN_FLIGHT: u64 = 16;
 
 #[test]
-fn what_was_acknowledged_outlives_kill_9() {
+fn acknowledged_rows_outlive_kill_9() {
     let folder = TempDir::new().expect("a temporary directory");
     let mut last = 0;
     for kill in 0..24 {
@@ -35,7 +35,7 @@ fn what_was_acknowledged_outlives_kill_9() {
 }
 
 #[test]
-fn what_was_acknowledged_outlives_kill_9_around_a_new_journal() {
+fn acknowledged_rows_outlive_kill_9_around_a_new_journal() {
     // The engine starts a new journal after 64 MB: kill before, around and after that. The full sweep goes on
     // into the next journal.
     let folder = TempDir::new().expect("a temporary directory");

@@ -278,7 +278,7 @@ async fn qos_2_arrives_exactly_once_through_kill_9_of_the_node() {
 }
 
 #[e2e]
-async fn what_the_other_kept_for_us_comes_when_the_link_is_back() {
+async fn messages_that_the_other_broker_has_kept_come_when_the_link_is_back() {
     let mosquitto = Mosquitto::start(OPEN).await;
     let relay = Stall::in_front_of(mosquitto.addr).await;
     let both = topic("#", BridgeDirection::Both, 2);

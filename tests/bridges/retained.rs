@@ -105,7 +105,7 @@ async fn until_retained(at: SocketAddr, prefix: &str, wanted: &[(&str, &str)]) {
 }
 
 #[e2e]
-async fn what_changed_or_was_cleared_on_one_side_while_the_link_was_cut_crosses_afterwards() {
+async fn changes_and_removals_during_a_cut_cross_afterwards() {
     for protocol_version in [BridgeProtocol::Mqttv50, BridgeProtocol::Mqttv311] {
         let pair =
             Pair::start(BridgeDirection::Both, |link| link.protocol_version = protocol_version)
@@ -166,7 +166,7 @@ async fn a_bridge_that_begins_with_an_empty_session_there_loses_no_change() {
 }
 
 #[e2e]
-async fn what_was_cleared_stays_cleared_when_the_first_link_breaks_too() {
+async fn a_cleared_message_stays_cleared_when_the_first_link_breaks_too() {
     for protocol_version in [BridgeProtocol::Mqttv50, BridgeProtocol::Mqttv311] {
         let change = |link: &mut Bridge| {
             (link.cleansession, link.protocol_version) = (true, protocol_version);
@@ -350,7 +350,7 @@ async fn a_bridge_one_way_changes_nothing_the_other_way() {
 }
 
 #[e2e]
-async fn what_changed_while_the_node_was_stopped_crosses_when_it_is_back() {
+async fn changes_while_the_node_was_stopped_cross_when_it_is_back() {
     let mosquitto = Mosquitto::start(OPEN).await;
     let link = || bridge("cloud", mosquitto.addr, topic("site/#", BridgeDirection::Both, 1));
     let with = |config: &mut Config| config.bridge = vec![link()];

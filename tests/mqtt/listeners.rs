@@ -75,7 +75,7 @@ async fn a_client_certificate_is_the_user_name_rules_see_and_connect_cannot_chan
 }
 
 #[e2e]
-async fn who_shows_no_certificate_of_the_ca_does_not_come_in() {
+async fn a_client_without_a_certificate_of_the_ca_is_refused() {
     let (pki, strangers) = (Pki::new(), Pki::new());
     strangers.issue_client("lamp-1");
     let node = mutual(&pki, Transport::Tls, UserFrom::Cn, "lamp-1").await;

@@ -56,7 +56,7 @@ async fn messages_of_one_publisher_keep_their_order() {
 }
 
 #[e2e]
-async fn what_was_not_acknowledged_comes_again_marked_as_such() {
+async fn an_unacknowledged_message_comes_again_with_dup() {
     let node = TestNode::start().await;
     let publisher = Client::connect(node.mqtt(), Options::v5("publisher")).await;
     let mut wire = Wire::open(node.mqtt()).await;

@@ -7,7 +7,7 @@ use crate::support::client::{BOTH, Client, Options};
 use crate::support::node::TestNode;
 
 #[e2e]
-async fn who_comes_later_gets_the_last_message_of_each_topic() {
+async fn a_later_subscriber_gets_the_last_message_of_each_topic() {
     let node = TestNode::start().await;
     for version in BOTH {
         let publisher = Client::connect(node.mqtt(), Options::new(version, "publisher")).await;

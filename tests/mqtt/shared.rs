@@ -43,7 +43,7 @@ async fn each_message_goes_to_one_member_and_to_every_group() {
 }
 
 #[e2e]
-async fn what_a_member_did_not_acknowledge_goes_to_another_when_its_session_ends() {
+async fn unacknowledged_messages_go_to_another_member_when_a_session_ends() {
     let node = TestNode::start().await;
     // Takes messages and never acknowledges them.
     let mut lazy = Wire::connected_v4(node.mqtt(), "lazy").await;

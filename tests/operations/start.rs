@@ -105,7 +105,7 @@ async fn without_its_port_for_http_a_node_serves_devices() {
 }
 
 #[e2e]
-async fn what_is_missing_on_this_machine_is_a_warning_of_the_check() {
+async fn a_file_or_port_that_this_machine_lacks_is_a_warning_of_the_check() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("outpost.toml");
     let pair = "cert = \"/nowhere/c.pem\"\nkey = \"/nowhere/c.key\"\n";

@@ -61,7 +61,7 @@ async fn certificates_by_outpost_cert_open_a_listener_to_a_device() {
 
 #[e2e]
 async fn requests_beyond_those_a_connection_may_have_under_way_wait_their_turn() {
-    const ASKED: usize = 1_500; // more than the queue of the shadow hub takes
+    const ASKED: usize = 1_500; // more than the queue of the shadow service takes
     let node = TestNode::start().await;
     let mut listener = Client::connect(node.mqtt(), Options::v5("listener")).await;
     listener.subscribe("$aws/things/lamp/shadow/update/accepted", 1).await;
@@ -226,7 +226,7 @@ async fn named_shadows_are_listed_in_pages() {
 }
 
 #[e2e]
-async fn what_an_application_made_for_aws_publishes_reads_and_cuts_off() {
+async fn an_application_for_aws_publishes_reads_and_disconnects_clients() {
     let node = TestNode::start().await;
     let mut lamp = Client::connect(node.mqtt(), Options::v5("lamp/1")).await;
     lamp.subscribe("plant/#", 1).await;

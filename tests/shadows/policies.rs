@@ -65,7 +65,7 @@ async fn each_key_is_in_the_delta_as_its_policy_says_also_after_a_restart() {
 }
 
 #[e2e]
-async fn what_was_turned_by_hand_stands_until_its_time_is_over() {
+async fn a_manual_change_stands_until_its_time_is_over() {
     let node = start().await;
     write(&node, json!({ "desired": { "scene": "day" } })).await;
     write(&node, json!({ "reported": { "scene": "day" } })).await;

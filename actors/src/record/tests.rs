@@ -38,7 +38,7 @@ fn a_retained_slot_and_its_tombstone_read_back() {
 }
 
 #[test]
-fn what_an_earlier_release_wrote_of_a_peer_reads_without_what_it_did_not_know() {
+fn the_peer_record_of_an_earlier_release_is_read_without_the_newer_fields() {
     let row = [0x83, 7, 0x18, 99, 4]; // [store_id, events_seen, retained_seen]
     let record: PeerRecord = decode("peer", &row).expect("a row of an earlier release");
     let expected =

@@ -46,7 +46,7 @@ pub enum Event {
     Peer(NodeId, PeerFrame),
     /// Close the link to this peer, for this reason.
     PeerFailed(NodeId, String),
-    /// The store has turned out to be an older copy of itself, and has this new id. Pass the id to the shadow hub, then close
+    /// The store has turned out to be an older copy of itself, and has this new id. Pass the id to the shadow service, then close
     /// the links to all peers: new links begin with the new id.
     Renewed(u64),
     /// A client published a request to a service. Answer with [`super::Shard::ack_request`] unless `request_id` is 0.
@@ -73,7 +73,7 @@ pub enum Event {
     TraceEnded(u64),
     /// The clock is right again, and the links have begun with a wrong time: close the links to all peers.
     ClockCorrected,
-    /// A node is forgotten, by a command at this node or at another. The shadow hub and the membership forget it too.
+    /// A node is forgotten, by a command at this node or at another. The shadow service and the membership forget it too.
     Forgotten(NodeId),
     /// [`super::Shard::drain_phase`] may have changed.
     DrainChanged,

@@ -29,7 +29,7 @@ impl ChildSpec {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        supervised(name.into(), Arc::new(move || Box::pin(begin())))
+        supervised(&name.into(), Arc::new(move || Box::pin(begin())))
     }
 
     /// A task whose start takes time and can fail. The child counts as down until `start` has succeeded.
@@ -111,8 +111,8 @@ impl TaskGroup {
     }
 }
 
-fn supervised(name: String, begin: Begin) -> ChildSpec {
-    ChildSpec::with_start(TASK_ROLE, &name, move || {
+fn supervised(name: &str, begin: Begin) -> ChildSpec {
+    ChildSpec::with_start(TASK_ROLE, name, move || {
         let begin = Arc::clone(&begin);
         let life: Life = Box::pin(async move {
             begin().await;

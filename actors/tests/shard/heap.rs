@@ -11,7 +11,7 @@ use outpost_actors::shadow_driver::ShadowDriver;
 use outpost_actors::shard::{Shard, ShardConfig};
 use outpost_model::Hlc;
 use outpost_mqtt::packet::Publish;
-use outpost_shadow::{Hub, HubConfig, Limits, Rules, ShadowRows};
+use outpost_shadow::{Limits, Rules, ShadowConfig, ShadowRows, ShadowService};
 use outpost_store::{MemoryStore, Space, Store};
 
 use crate::world::{World, fleeting, node_id, publish, v5};
@@ -75,14 +75,14 @@ fn shadows_are_counted_within_a_quarter_of_the_heap() {
 fn measure_shadows(section: &str, keys: usize, hot_max: usize) -> (usize, usize) {
     const COUNT: usize = 1_000;
     let (store, now) = (Arc::new(MemoryStore::new(1)), World::new().now());
-    let config = HubConfig {
+    let config = ShadowConfig {
         node: node_id(0),
         node_name: "edge-1".to_owned(),
         limits: Limits { hot_shadows_max: hot_max, ..Limits::default() },
         hlc_ahead_ms_max: 300_000,
         rules: Rules::default(),
     };
-    let mut hub = Hub::new(config, 1, Hlc::default());
+    let mut hub = ShadowService::new(config, 1, Hlc::default());
     hub.read_rows_from(Box::new(StoredRows(Arc::clone(&store))));
     let mut driver = ShadowDriver::new(hub);
     let values: Vec<String> = (0..keys).map(|key| format!(r#""sensor_{key}":21.5"#)).collect();
@@ -94,7 +94,7 @@ fn measure_shadows(section: &str, keys: usize, hot_max: usize) -> (usize, usize)
         driver.release(store.sync_all());
         while driver.poll_action().is_some() {}
     }
-    let (stats, before) = (driver.hub().stats(), LIVE.get());
+    let (stats, before) = (driver.service().stats(), LIVE.get());
     assert_eq!(stats.records, COUNT);
     drop(driver);
     (stats.bytes / COUNT, (before - LIVE.get()) as usize / COUNT)

@@ -56,7 +56,7 @@ fn begin(world: &mut World) {
 }
 
 #[test]
-fn what_is_outside_the_share_is_dropped_counted_and_audited() {
+fn a_message_outside_the_share_is_dropped_counted_and_audited() {
     let mut world = fleet(|_| {});
     let readers = ["#", "$aws/#", "$SYS/#"].map(|filter| subscriber(&mut world, HUB, filter, 1));
     let (leaf, stamp) = (node_id(A), Hlc::from_ms(world.now().wall_ms));

@@ -411,7 +411,7 @@ fn a_peer_that_ignores_the_window_uses_little_memory() {
 }
 
 #[test]
-fn what_comes_before_a_hello_waits_for_it_and_has_a_limit() {
+fn frames_before_a_hello_wait_for_it_within_a_limit() {
     let peer = NodeId(9);
     let entry = |key: String, value: usize| {
         let value = Some(vec![0; value].into());

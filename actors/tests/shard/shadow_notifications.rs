@@ -1,5 +1,5 @@
 //! The `delta` and `documents` of shadows, which every node publishes: sessions that move, share groups and feeds get each once.
-//! The tests play the part of the shadow hubs.
+//! The tests play the part of the shadow services.
 
 use outpost_actors::shard::{FeedSpec, LocalPublish};
 use outpost_model::{NodeId, TopicFilter};

@@ -1,4 +1,4 @@
-//! Requests and answers of shadows: their turns, and their way between a leaf and its hub. The tests play the shadow hubs.
+//! Requests and answers of shadows: their turns, and their way between a leaf and its hub. The tests play the shadow services.
 
 use outpost_actors::ledger::DropReason;
 use outpost_actors::shard::{FeedSpec, LocalPublish};
@@ -139,7 +139,7 @@ fn a_full_disk_lets_the_live_messages_of_a_waiting_client_pass() {
 }
 
 #[test]
-fn a_backlog_for_a_device_reaches_the_shadow_hub_in_portions() {
+fn a_backlog_for_a_device_reaches_the_shadow_service_in_portions() {
     let mut world = fleet(|_| {});
     let device = subscriber(&mut world, A, ACCEPTED, 1);
     let logger = subscriber(&mut world, A, "$aws/things/+/shadow/#", 1);

@@ -429,7 +429,7 @@ fn sessions_that_end_leave_the_directory_of_all_nodes() {
 }
 
 #[test]
-fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
+fn invalid_parts_of_a_session_from_a_peer_are_left_out() {
     let mut world = cluster(2);
     let (now, peer) = (world.now(), NodeId(2));
     let part = |client_id: String, kind| SessionPart {

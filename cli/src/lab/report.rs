@@ -368,7 +368,7 @@ Cut for 5.0 s; 0.44 s after healing both sides were equal.
     }
 
     #[test]
-    fn what_is_missing_is_named_and_is_exit_code_1() {
+    fn a_missing_message_is_named_and_gives_exit_code_1() {
         let text = report(true).text(Paint::off());
         assert!(text.contains("74.9       LOST\n"), "{text}");
         assert!(

@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_format_is_said_so() {
+    fn an_invalid_format_is_reported() {
         for (bad, word) in [
             ("%", "ends"),
             ("%z", "not known"),

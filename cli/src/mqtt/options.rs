@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_done_as_asked_is_refused_by_name() {
+    fn an_unsupported_option_is_refused_by_name() {
         for (flags, name) in [
             (&["--psk", "00"][..], "--psk"),
             (&["--insecure"], "--insecure"),

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_standard_forbids_is_a_usage_error() {
+    fn a_property_that_the_standard_forbids_is_a_usage_error() {
         for (bad, word) in [
             ("publish topic-alias 0", "at least 1"),
             ("publish topic-alias 65536", "too large"),

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_write_there_is_harmless() {
+    fn a_malformed_path_from_another_broker_is_harmless() {
         let with = |value: &str| MessageProperties {
             user: vec![(PATH_PROPERTY.into(), value.into())],
             ..MessageProperties::default()

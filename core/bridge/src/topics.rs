@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_told_by_its_place() {
+    fn an_invalid_topic_rule_is_reported_with_its_position() {
         let check = |bad: Rule, expected: RuleError| {
             let good = rule("#", Direction::Both, "", "");
             assert_eq!(Rules::new(&[good, bad]).expect_err("it is wrong"), (1, expected));

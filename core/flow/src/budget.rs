@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_up_comes_in_the_order_of_the_picture() {
+    fn memory_pressure_rises_in_the_documented_order() {
         let mut budget = Budget::new(1_000);
         let seen: Vec<Pressure> = (0..=100).map(|percent| at(&mut budget, percent)).collect();
         let first = |level| seen.iter().position(|seen| *seen == level);

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_no_limit_has_one_when_memory_gets_short() {
+    fn an_unlimited_client_is_paced_when_memory_gets_short() {
         assert_eq!(read_in_10_s(NONE, 64, 0), 10_000_000);
         check(read_in_10_s(NONE, 64, 500), 5_000);
     }
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_more_than_a_hundred_milliseconds_at_a_time() {
+    fn a_single_pause_lasts_at_most_a_hundred_milliseconds() {
         let mut pace = Pace::default();
         pace.charge(&PaceLimits { bytes: 1, ..NONE }, u64::MAX, 0, 5_000);
         assert_eq!(pace.wait_ms(5_000), WAIT_MS_MAX);

@@ -122,7 +122,7 @@ pub enum PeerFrame {
     },
     /// About the second copies of messages to and from leaves.
     Custody(crate::leaf::CustodyNote),
-    /// A frame of the shadow hub, in the hub's own format.
+    /// A frame of the shadow service, in the hub's own format.
     Shadow(Bytes),
     /// The roles of the sender in the rules that run once in the cluster, in the format of the rule engine.
     RuleRoles(Bytes),

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_gets_the_session_of_another_user() {
+    fn a_client_never_gets_the_session_of_another_user() {
         for (mine, theirs) in [(Some("a"), None), (Some("a"), Some("b"))] {
             for discards in [false, true] {
                 let claim = of(theirs, discards);

@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_seems_to_have_expired_waits_for_the_first_minutes_and_the_rest_does_not() {
+    fn only_messages_that_seem_expired_wait_for_the_first_minutes() {
         let mut before = AgeClock::begin(None, 0, at(0, START_MS));
         let end = at(HOUR_MS, START_MS + HOUR_MS);
         let (short, long) = (expiring(end.wall_ms, 60), expiring(end.wall_ms, 864_000));

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn who_knows_nothing_is_told_by_peers_but_not_the_end_of_time() {
+    fn a_node_without_a_time_adopts_that_of_peers_unless_it_is_absurd() {
         let mut clock = HlcClock::default();
         let now = at(3, 5_000);
         clock.tick(now);

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_start_has_stamped_wrong_is_set_back_too() {
+    fn wrong_stamps_of_an_earlier_start_are_set_back_too() {
         let floor = Hlc::from_ms(START_MS + 2 * HOUR_MS);
         let mut clock = HlcClock::new(floor);
         let right = at(3_000, START_MS + 60_000);

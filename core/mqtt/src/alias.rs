@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_written_is_not_known() {
+    fn an_alias_that_was_not_sent_stays_unknown() {
         let mut aliases = SentAliases::new(1).expect("not 0");
         assert_eq!(aliases.find("plant/1"), Alias::New(1));
         assert_eq!(aliases.find("plant/1"), Alias::New(1));

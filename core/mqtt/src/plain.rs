@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_plain_is_what_the_decoder_reads_and_what_is_written_again() {
+    fn a_plain_publish_agrees_with_the_decoder_and_the_encoder() {
         for version in VERSIONS {
             for payload_len in [0, 1, 113, 114, 115, 200, 20_000] {
                 let publish = publish(payload_len);
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_more_in_it_or_is_not_whole_is_not_plain() {
+    fn an_incomplete_publish_or_one_with_more_fields_is_not_plain() {
         let id = PacketId::new(1);
         let others = [
             Publish { qos: QoS::AtLeastOnce, packet_id: id, ..publish(3) },

@@ -61,7 +61,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_sent_fits_its_receiver((version, from_client, packet) in any_packet(), limit in 2u32..120) {
+    fn a_sent_packet_fits_the_limit_of_its_receiver((version, from_client, packet) in any_packet(), limit in 2u32..120) {
         let mut whole = Vec::new();
         encode(&packet, version, &mut whole);
         let mut out = b"before".to_vec();

@@ -83,7 +83,7 @@ fn the_first_packet_id_is_1() {
 }
 
 #[test]
-fn what_a_qos_1_delivery_is_answered_with_4_3_2() {
+fn the_answers_to_a_qos_1_delivery_4_3_2() {
     for version in [Version::V4, Version::V5] {
         for wrong in [Packet::Pubrec(ack(1)), Packet::Pubcomp(ack(1))] {
             let mut session = connected(version);
@@ -99,7 +99,7 @@ fn what_a_qos_1_delivery_is_answered_with_4_3_2() {
 }
 
 #[test]
-fn what_a_qos_2_delivery_is_answered_with_4_3_3() {
+fn the_answers_to_a_qos_2_delivery_4_3_3() {
     for version in [Version::V4, Version::V5] {
         for wrong in [Packet::Puback(ack(1)), Packet::Pubcomp(ack(1))] {
             let mut session = connected(version);

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_argon2_string_lets_nobody_in() {
+    fn an_invalid_argon2_string_admits_no_password() {
         for stored in [
             "",
             "secret",

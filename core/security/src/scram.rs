@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_offered_is_refused_by_name() {
+    fn an_unsupported_extension_is_refused_by_name() {
         assert_eq!(refusal("p=tls-unique,,n=user,r=x"), ScramError::NotOffered("channel binding"));
         assert_eq!(refusal("n,,m=x,n=user,r=x"), ScramError::NotOffered("an extension"));
         let acts = "to act for somebody else";
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_lets_nobody_in() {
+    fn a_malformed_message_admits_no_client() {
         for bad in [
             "",
             "n",

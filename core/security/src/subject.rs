@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_certificate_names_nobody() {
+    fn an_invalid_certificate_gives_no_name() {
         for bytes in [&b""[..], b"\x30", &[0x30; 100], &vec![0xff; 20_000]] {
             assert_eq!(
                 (common_name(bytes), uri_name(bytes), validity_s(bytes)),

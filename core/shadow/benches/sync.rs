@@ -14,7 +14,9 @@ use automerge::sync::{State, SyncDoc};
 use automerge::transaction::Transactable;
 use automerge::{ActorId, AutoCommit, ROOT};
 use outpost_model::{Hlc, NodeId, Now};
-use outpost_shadow::{Effect, Hub, HubConfig, Limits, Output, RequestKind, Rules, ShadowKey};
+use outpost_shadow::{
+    Effect, Limits, Output, RequestKind, Rules, ShadowConfig, ShadowKey, ShadowService,
+};
 use serde_json::{Value, json};
 
 /// Earlier writes to each shadow, besides its creation.
@@ -63,7 +65,7 @@ fn measure(shadows: usize, desired_percent: u64) {
         pair.connect();
         pair.settle();
         let ms = cpu_ms() - start;
-        assert_eq!(pair.hubs[0].fingerprint(), pair.hubs[1].fingerprint(), "they agree");
+        assert_eq!(pair.services[0].fingerprint(), pair.services[1].fingerprint(), "they agree");
         row(what, pair.take_bytes(), ms, bound);
     }
     pair.cut();
@@ -85,9 +87,9 @@ fn measure(shadows: usize, desired_percent: u64) {
     row("automerge's sync, states kept, changed known", bytes, ms, bound);
 }
 
-/// Two hubs and the frames between them.
+/// Two services and the frames between them.
 struct Pair {
-    hubs: Vec<Hub>,
+    services: Vec<ShadowService>,
     wire: [VecDeque<Vec<u8>>; 2],
     bytes: usize,
     now_ms: u64,
@@ -100,21 +102,21 @@ impl Pair {
     fn new(shadows: usize) -> Self {
         // A node keeps a part of its room free from the shadows of peers.
         let limits = Limits { shadows_max: 2 * shadows, ..Limits::default() };
-        let hub = |n: u64| {
+        let service = |n: u64| {
             let node_name = format!("node-{n}");
             let node = NodeId::from_name(&node_name);
-            let config = HubConfig {
+            let config = ShadowConfig {
                 node,
                 node_name,
                 limits: limits.clone(),
                 hlc_ahead_ms_max: 60_000,
                 rules: Rules::default(),
             };
-            Hub::new(config, n + 1, Hlc::default())
+            ShadowService::new(config, n + 1, Hlc::default())
         };
-        let (hubs, wire) = (vec![hub(0), hub(1)], Default::default());
+        let (services, wire) = (vec![service(0), service(1)], Default::default());
         Self {
-            hubs,
+            services,
             wire,
             bytes: 0,
             now_ms: 1_700_000_000_000,
@@ -181,7 +183,7 @@ impl Pair {
         self.now_ms += 3;
         let request = json!({ "state": state }).to_string();
         let now = self.now();
-        self.hubs[side].handle_request(
+        self.services[side].handle_request(
             key(n),
             RequestKind::Update,
             request.as_bytes(),
@@ -196,7 +198,7 @@ impl Pair {
         self.up = true;
         for side in 0..2 {
             let (peer, now) = (Self::node(1 - side), self.now());
-            self.hubs[side].peer_up(peer, now);
+            self.services[side].peer_up(peer, now);
             self.drain(side);
         }
     }
@@ -206,7 +208,7 @@ impl Pair {
         self.now_ms += 60_000;
         for side in 0..2 {
             let (peer, now) = (Self::node(1 - side), self.now());
-            self.hubs[side].peer_down(peer, now);
+            self.services[side].peer_down(peer, now);
             self.drain(side);
         }
         self.wire = Default::default();
@@ -216,14 +218,14 @@ impl Pair {
     fn forget(&mut self) {
         for side in 0..2 {
             let (peer, now) = (Self::node(1 - side), self.now());
-            self.hubs[side].forget_peer(peer, now);
+            self.services[side].forget_peer(peer, now);
             self.drain(side);
         }
     }
 
     /// A disk without delay: dependent outputs leave at once.
     fn drain(&mut self, side: usize) {
-        while let Some(effect) = self.hubs[side].poll_effect() {
+        while let Some(effect) = self.services[side].poll_effect() {
             let outputs = match effect {
                 Effect::Commit { then, .. } => then,
                 Effect::Now(output) => vec![output],
@@ -243,7 +245,7 @@ impl Pair {
         while let Some(side) = (0..2).find(|side| !self.wire[*side].is_empty()) {
             let frame = self.wire[side].pop_front().expect("just seen");
             let (peer, now) = (Self::node(side), self.now());
-            self.hubs[1 - side].handle_peer_frame(peer, &frame, now).expect("an honest frame");
+            self.services[1 - side].handle_peer_frame(peer, &frame, now).expect("an honest frame");
             self.drain(1 - side);
         }
     }
@@ -258,9 +260,9 @@ impl Pair {
 
     /// The size of all states as compact JSON, without metadata.
     fn json_bytes(&self, side: usize) -> usize {
-        let keys = self.hubs[side].list("", None, usize::MAX);
+        let keys = self.services[side].list("", None, usize::MAX);
         let state = |key: &ShadowKey| {
-            let bytes = self.hubs[side].document(key, self.now()).expect("it exists");
+            let bytes = self.services[side].document(key, self.now()).expect("it exists");
             let mut document: Value = serde_json::from_slice(&bytes).expect("a document is JSON");
             if let Some(fields) = document["state"].as_object_mut() {
                 fields.remove("delta");

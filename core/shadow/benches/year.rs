@@ -2,7 +2,7 @@
 //! memory and 2 KB on disk, and a remote change in 0.3 ms on the last day as on the first.
 //!
 //! `cargo bench -p outpost-shadow --bench year` simulates a year. A device reports once a second, of which one in 60
-//! is executed (the others would only change the value), and `desired` is written every ten minutes. With two hubs
+//! is executed (the others would only change the value), and `desired` is written every ten minutes. With two services
 //! each write is a remote change at the other. `SVG=file` also draws the curve, beside a plain automerge document
 //! that takes every write of the first day.
 
@@ -12,7 +12,9 @@ use std::time::Instant;
 use automerge::transaction::Transactable;
 use automerge::{Automerge, ROOT};
 use outpost_model::{Hlc, NodeId, Now};
-use outpost_shadow::{Effect, Hub, HubConfig, Limits, Output, RequestKind, Rules, ShadowKey};
+use outpost_shadow::{
+    Effect, Limits, Output, RequestKind, Rules, ShadowConfig, ShadowKey, ShadowService,
+};
 
 const DAYS: u64 = 365;
 /// Seconds between two executed writes of `reported`.
@@ -45,14 +47,14 @@ fn main() {
 }
 
 fn year() -> Vec<Point> {
-    let mut hubs = [hub(0), hub(1)];
+    let mut services = [service(0), service(1)];
     let ids = [0, 1].map(|n| NodeId::from_name(&format!("node-{n}")));
     for side in 0..2 {
-        hubs[side].peer_up(ids[1 - side], at(0));
+        services[side].peer_up(ids[1 - side], at(0));
     }
     let mut row = 0;
     let mut carried = Carried::default();
-    carry(&mut hubs, ids, 0, &mut row, &mut carried);
+    carry(&mut services, ids, 0, &mut row, &mut carried);
     let mut points = Vec::new();
     for second in (EVERY_S..DAYS * 86_400).step_by(EVERY_S as usize) {
         let wanted = second % 600 == 0;
@@ -63,7 +65,7 @@ fn year() -> Vec<Point> {
             second % 7
         );
         let key = ShadowKey::classic("lamp");
-        hubs[side].handle_request(
+        services[side].handle_request(
             key,
             RequestKind::Update,
             request.as_bytes(),
@@ -71,15 +73,15 @@ fn year() -> Vec<Point> {
             None,
             at(second),
         );
-        carry(&mut hubs, ids, second, &mut row, &mut carried);
+        carry(&mut services, ids, second, &mut row, &mut carried);
         if second % 3_600 == 0 {
-            hubs.iter_mut().for_each(|hub| hub.handle_tick(at(second)));
-            carry(&mut hubs, ids, second, &mut row, &mut carried);
+            services.iter_mut().for_each(|service| service.handle_tick(at(second)));
+            carry(&mut services, ids, second, &mut row, &mut carried);
         }
         if second % 86_400 == 0 {
             let remote_us = carried.us / f64::from(carried.frames.max(1));
             carried = Carried::default();
-            let memory = hubs[0].stats().bytes;
+            let memory = services[0].stats().bytes;
             points.push(Point { day: second as f64 / 86_400.0, memory, row, remote_us });
         }
     }
@@ -93,9 +95,9 @@ struct Carried {
     us: f64,
 }
 
-/// Runs both disks and the link without delay. `row` is the last row of the first hub's shadow.
+/// Runs both disks and the link without delay. `row` is the last row of the first service's shadow.
 fn carry(
-    hubs: &mut [Hub; 2],
+    services: &mut [ShadowService; 2],
     ids: [NodeId; 2],
     second: u64,
     row: &mut usize,
@@ -104,7 +106,7 @@ fn carry(
     loop {
         let mut moved = false;
         for side in 0..2 {
-            while let Some(effect) = hubs[side].poll_effect() {
+            while let Some(effect) = services[side].poll_effect() {
                 moved = true;
                 let (rows, outputs) = match effect {
                     Effect::Commit { rows, then, .. } => (rows, then),
@@ -118,7 +120,7 @@ fn carry(
                 for output in outputs {
                     let Output::ToPeer { frame, .. } = output else { continue };
                     let start = Instant::now();
-                    let taken = hubs[1 - side].handle_peer_frame(ids[side], &frame, at(second));
+                    let taken = services[1 - side].handle_peer_frame(ids[side], &frame, at(second));
                     taken.expect("an honest frame");
                     if frame.get(1) == Some(&1) {
                         carried.frames += 1;
@@ -133,13 +135,13 @@ fn carry(
     }
 }
 
-fn hub(n: u64) -> Hub {
+fn service(n: u64) -> ShadowService {
     let node_name = format!("node-{n}");
     let node = NodeId::from_name(&node_name);
     let limits = Limits::default();
     let config =
-        HubConfig { node, node_name, limits, hlc_ahead_ms_max: 60_000, rules: Rules::default() };
-    Hub::new(config, n + 1, Hlc::default())
+        ShadowConfig { node, node_name, limits, hlc_ahead_ms_max: 60_000, rules: Rules::default() };
+    ShadowService::new(config, n + 1, Hlc::default())
 }
 
 fn at(second: u64) -> Now {

@@ -1,4 +1,4 @@
-//! Storage of the hub's shadows: an index of all in memory, and a cache of those used recently.
+//! Storage of the service's shadows: an index of all in memory, and a cache of those used recently.
 //!
 //! ```text
 //!  get, fetch ─▶ index ─▶ in memory? ─▶ return it
@@ -38,7 +38,7 @@ const EXISTS: u8 = 1;
 const TOMBSTONES: u8 = 1 << 1;
 const MARKS: u8 = 1 << 2;
 
-/// Reads rows written by the hub. Provided by the hub's driver.
+/// Reads rows written by the service. Provided by the service's driver.
 pub trait ShadowRows: Send {
     /// The row with this key in the shadow space, from the last durable commit or a later one.
     ///

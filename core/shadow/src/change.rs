@@ -9,7 +9,7 @@ use automerge::legacy::{Key, ObjectId, Op, OpId, OpType};
 use automerge::{ActorId, Change, ChangeHash, ExpandedChange, ScalarValue};
 use outpost_model::Hlc;
 
-use crate::leaves::{Leaf, Write};
+use crate::fields::{Field, Write};
 use crate::seen::{Dot, WriterId};
 use crate::stamp::Stamp;
 use crate::wire::{Reader, Writer};
@@ -91,8 +91,8 @@ impl WireChange {
             let Key::Map(path) = &op.key else { return None };
             let mut write = (path.to_string(), None);
             if let OpType::Put(value) = &op.action {
-                let leaf = leaf_of(path, value, &plain.actor_id)?;
-                (time, write.1) = ((leaf.stamp.hlc, leaf.dot), leaf.value.map(Into::into));
+                let field = field_of(path, value, &plain.actor_id)?;
+                (time, write.1) = ((field.stamp.hlc, field.dot), field.value.map(Into::into));
             }
             let replaces = op.pred.iter().map(|id| (id.counter(), writer_of(id.actor()))).collect();
             operations.push(Operation { write, replaces });
@@ -123,25 +123,25 @@ impl WireChange {
 }
 
 /// The first change of an epoch. Rivals are puts at one key, and none of them replaces another.
-pub fn base_change(base: &BaseId, values: &[Leaf]) -> Change {
-    let put = |leaf: &Leaf| {
-        let bytes = |text| value_bytes((leaf.stamp.hlc, leaf.dot), Some(leaf.writer()), text);
-        operation(&leaf.path, leaf.value.as_deref().map(bytes), std::iter::empty())
+pub fn base_change(base: &BaseId, values: &[Field]) -> Change {
+    let put = |field: &Field| {
+        let bytes = |text| value_bytes((field.stamp.hlc, field.dot), Some(field.writer()), text);
+        operation(&field.path, field.value.as_deref().map(bytes), std::iter::empty())
     };
     build(base, (1, NonZeroU64::MIN), Vec::new(), values.iter().map(put).collect())
 }
 
 /// The values of [`base_change`].
-pub fn base_values(change: &Change) -> Option<Vec<Leaf>> {
-    let leaf = |op: &Op| match (&op.key, &op.action) {
-        (Key::Map(path), OpType::Put(value)) => leaf_of(path, value, change.actor_id()),
+pub fn base_values(change: &Change) -> Option<Vec<Field>> {
+    let field = |op: &Op| match (&op.key, &op.action) {
+        (Key::Map(path), OpType::Put(value)) => field_of(path, value, change.actor_id()),
         _ => None,
     };
-    change.decode().operations.iter().map(leaf).collect()
+    change.decode().operations.iter().map(field).collect()
 }
 
 /// Reads a value that this actor has put.
-pub fn leaf_of(path: &str, value: &ScalarValue, actor: &ActorId) -> Option<Leaf> {
+pub fn field_of(path: &str, value: &ScalarValue, actor: &ActorId) -> Option<Field> {
     let ScalarValue::Bytes(bytes) = value else { return None };
     let mut from = Reader::new(bytes);
     let time = Hlc(from.u64().ok()?);
@@ -149,7 +149,7 @@ pub fn leaf_of(path: &str, value: &ScalarValue, actor: &ActorId) -> Option<Leaf>
     let writer = WriterId::from_actor(from.optional(16).ok()?.unwrap_or(actor.to_bytes()))?;
     let stamp = Stamp { term: 0, hlc: time, node: writer.node };
     let dot = Dot { start: writer.start, ..dot };
-    Some(Leaf::new(path, stamp, dot, Some(std::str::from_utf8(from.rest()).ok()?)))
+    Some(Field::new(path, stamp, dot, Some(std::str::from_utf8(from.rest()).ok()?)))
 }
 
 pub fn check_of(change: &Change) -> [u8; 8] {

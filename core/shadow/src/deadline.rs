@@ -8,7 +8,7 @@
 use outpost_model::{NodeId, Now};
 
 use crate::forward::Request;
-use crate::hub::Hub;
+use crate::service::ShadowService;
 use crate::sync::ForwardedKind;
 
 /// A request is too old, by this estimate of its sender's clock.
@@ -27,7 +27,7 @@ impl Late {
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// The deadline of a request that a client of this node makes now.
     pub(crate) fn deadline_of_own(&self, now: Now) -> u64 {
         now.mono_ms + self.config.limits.forward_timeout_ms
@@ -84,7 +84,7 @@ impl Hub {
             && request.deadline_ms <= now.mono_ms + round_trip_ms + self.margin_ms() / 4
     }
 
-    /// The peers for which [`Hub::handle_link_quality`] matters now.
+    /// The peers for which [`ShadowService::handle_link_quality`] matters now.
     pub fn links_to_measure(&self) -> impl Iterator<Item = NodeId> {
         let is_wanted =
             |node: &NodeId| self.peer(*node).is_some_and(|it| it.is_linked() && !it.is_behind());

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 
 use crate::change::{BaseId, Operation, Place, WireChange, base_change, base_values, check_of};
 use crate::chunks;
-use crate::leaves::{Write, at};
+use crate::fields::{Write, at};
 use crate::mutations::{Mutation, is_active};
 use crate::section::Section;
 use crate::seen::{Dot, Seen, WriterId};
@@ -117,7 +117,7 @@ impl Default for Desired {
 }
 
 impl Desired {
-    pub fn leaves(&self) -> &Section {
+    pub fn fields(&self) -> &Section {
         &self.section
     }
 
@@ -180,7 +180,7 @@ impl Desired {
     }
 
     pub fn begin(epoch: Epoch, mut section: Section, seq: u64) -> Self {
-        section.values.iter_mut().zip(1..).for_each(|(leaf, op)| leaf.op = op);
+        section.values.iter_mut().zip(1..).for_each(|(field, op)| field.op = op);
         Self {
             epoch,
             document: Box::default(),
@@ -228,7 +228,7 @@ impl Desired {
         self.section.write(writes, stamp, dot, seq);
         for (operation, op) in operations.iter().zip(place.start.get() as u32..) {
             let written = at(&self.section.values, &operation.write.0);
-            self.section.values[written].iter_mut().for_each(|leaf| leaf.op = op);
+            self.section.values[written].iter_mut().for_each(|field| field.op = op);
         }
         Some(())
     }
@@ -241,13 +241,14 @@ impl Desired {
         let mut operations: BTreeMap<&str, Operation> =
             puts.map(|put| (&*put.0, new(put.clone()))).collect();
         for place in self.section.replaced_by(writes) {
-            let leaf = Some(&self.section.values[place]).filter(|leaf| !leaf.is_register())?;
-            let operation =
-                operations.entry(&leaf.path).or_insert_with(|| new((leaf.path.to_string(), None)));
+            let field = Some(&self.section.values[place]).filter(|field| !field.is_register())?;
+            let operation = operations
+                .entry(&field.path)
+                .or_insert_with(|| new((field.path.to_string(), None)));
             if operation.write.1.is_none() || !is_active(Mutation::PutsReplaceNothing) {
                 operation
                     .replaces
-                    .push((leaf.op.into(), (leaf.op > self.base_ops).then(|| leaf.writer())));
+                    .push((field.op.into(), (field.op > self.base_ops).then(|| field.writer())));
             }
         }
         Some(operations.into_values().collect())
@@ -290,9 +291,9 @@ impl Desired {
         let mut part =
             Part { epoch: self.epoch, base: None, changes: changes.collect::<Option<_>>()? };
         if since.is_none() {
-            let mut leaves = base_values(all.iter().find(|it| self.is_base(it))?)?;
-            leaves.extend_from_slice(&self.section.tombstones);
-            part.base = Some(Section::new(leaves, self.base_seen.entries().iter().copied()));
+            let mut fields = base_values(all.iter().find(|it| self.is_base(it))?)?;
+            fields.extend_from_slice(&self.section.tombstones);
+            part.base = Some(Section::new(fields, self.base_seen.entries().iter().copied()));
         }
         Some(part)
     }
@@ -334,7 +335,7 @@ impl Desired {
             out.varint(logged.seq);
         }
         self.section.encode(out);
-        self.section.values.iter().for_each(|leaf| out.varint(leaf.op.into()));
+        self.section.values.iter().for_each(|field| out.varint(field.op.into()));
     }
 
     pub fn decode(from: &mut Reader<'_>) -> Result<Self, WireError> {
@@ -355,8 +356,8 @@ impl Desired {
             })
             .collect::<Result<_, WireError>>()?;
         let mut section = Section::decode(from, 'd')?;
-        for leaf in &mut section.values {
-            leaf.op = from.varint()? as u32;
+        for field in &mut section.values {
+            field.op = from.varint()? as u32;
         }
         Ok(Self { epoch, document, heads, base_seq, base_ops, base_seen, log, section })
     }

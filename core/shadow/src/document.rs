@@ -7,8 +7,8 @@ use sha2::{Digest, Sha256};
 
 use crate::desired::{Desired, WriteContext};
 use crate::doubled::Replaced;
+use crate::fields::{EXISTS, Field, Write, tree};
 use crate::home::Home;
-use crate::leaves::{EXISTS, Leaf, Write, tree};
 use crate::mutations::{Mutation, is_active};
 use crate::overrides::Marks;
 use crate::request::Update;
@@ -76,7 +76,7 @@ impl Shadow {
 
     /// `desired` and `reported`.
     pub fn sections(&self) -> [&Section; 2] {
-        [self.desired.leaves(), &self.reported]
+        [self.desired.fields(), &self.reported]
     }
 
     pub fn known(&self) -> Known {
@@ -85,7 +85,7 @@ impl Shadow {
 
     /// Applies a checked update. `class` determines the version numbers it may use.
     pub fn update(&mut self, update: &Update, context: &WriteContext, class: Class) {
-        let desired = with_emptied(&update.desired, &update.emptied, self.desired.leaves());
+        let desired = with_emptied(&update.desired, &update.emptied, self.desired.fields());
         self.desired.write(&desired, context);
         let mut reported = with_emptied(&update.reported, &update.emptied, &self.reported);
         if desired.iter().chain(&*reported).all(|(_, value)| value.is_none()) {
@@ -138,7 +138,7 @@ impl Shadow {
         encode_home(&mut out, self.home);
         out.fixed(&self.desired.epoch().base);
         self.desired.heads().iter().for_each(|head| out.fixed(&head.0));
-        self.reported.describe(&mut out, |leaf| !leaf.is_shown);
+        self.reported.describe(&mut out, |field| !field.is_shown);
         for (path, satisfied) in self.marks.satisfied() {
             out.bytes(path.as_bytes());
             out.stamp(&satisfied.write);
@@ -150,13 +150,13 @@ impl Shadow {
     pub(crate) fn update_digest(&mut self) {
         let mut hash = Sha256::new();
         hash.update([u8::from(self.exists())]);
-        for leaf in self.desired.leaves().live().chain(self.reported.live()) {
-            let value = leaf.value.as_deref().unwrap_or("");
-            hash.update((leaf.path.len() as u64).to_be_bytes());
+        for field in self.desired.fields().live().chain(self.reported.live()) {
+            let value = field.value.as_deref().unwrap_or("");
+            hash.update((field.path.len() as u64).to_be_bytes());
             hash.update((value.len() as u64).to_be_bytes());
-            hash.update(leaf.stamp.hlc.0.to_be_bytes());
-            hash.update(leaf.stamp.node.to_be_bytes());
-            hash.update(leaf.path.as_bytes());
+            hash.update(field.stamp.hlc.0.to_be_bytes());
+            hash.update(field.stamp.node.to_be_bytes());
+            hash.update(field.path.as_bytes());
             hash.update(value.as_bytes());
         }
         self.digest.copy_from_slice(&hash.finalize()[..8]);
@@ -165,8 +165,8 @@ impl Shadow {
     /// Whether the state has at most `bytes_max` bytes, without creating its JSON.
     pub fn fits_in(&self, bytes_max: usize) -> bool {
         // A separator becomes `"":{},`; a character or digit takes at most six bytes.
-        let most = |leaf: &Leaf| 32 + 6 * leaf.text_bytes();
-        let live = self.desired.leaves().live().chain(self.reported.live());
+        let most = |field: &Field| 32 + 6 * field.text_bytes();
+        let live = self.desired.fields().live().chain(self.reported.live());
         64 + live.map(most).sum::<usize>() <= bytes_max || self.state_bytes() <= bytes_max
     }
 
@@ -179,23 +179,23 @@ impl Shadow {
 
     /// `{desired?, reported?}`.
     pub fn state(&self) -> Value {
-        sections(self.desired.leaves().state(), self.reported.state())
+        sections(self.desired.fields().state(), self.reported.state())
     }
 
     /// The values of `desired` that `reported` lacks or has with another value. An array is compared as a whole.
     pub fn delta(&self) -> Option<Value> {
-        tree(self.delta_leaves())
+        tree(self.delta_fields())
     }
 
-    pub(crate) fn delta_leaves(&self) -> impl Iterator<Item = &Leaf> {
+    pub(crate) fn delta_fields(&self) -> impl Iterator<Item = &Field> {
         // Both sections are sorted alike behind the letter of the section.
         let mut reported = self.reported.live().peekable();
-        self.desired.leaves().live().filter(move |wanted| {
+        self.desired.fields().live().filter(move |wanted| {
             let path = &wanted.path[1..];
             while reported.next_if(|shown| shown.path[1..] < *path).is_some() {}
             let shown = reported.peek().filter(|shown| shown.path[1..] == *path);
             let is_same =
-                |shown: &&Leaf| shown.value == wanted.value || same(&shown.json(), &wanted.json());
+                |shown: &&Field| shown.value == wanted.value || same(&shown.json(), &wanted.json());
             !shown.is_some_and(is_same) && !self.marks.is_muted(&wanted.path)
         })
     }
@@ -239,16 +239,16 @@ impl Shadow {
     }
 
     pub fn stamps(&self) -> impl Iterator<Item = Stamp> {
-        let leaves = self.desired.leaves().iter().chain(self.reported.iter());
-        leaves.map(|leaf| leaf.stamp).chain([self.touched, self.deleted])
+        let fields = self.desired.fields().iter().chain(self.reported.iter());
+        fields.map(|field| field.stamp).chain([self.touched, self.deleted])
     }
 }
 
-/// The writes, with a deletion for each leaf that an empty object replaces.
-fn with_emptied<'a>(writes: &'a [Write], emptied: &[String], leaves: &Section) -> Cow<'a, [Write]> {
+/// The writes, with a deletion for each field that an empty object replaces.
+fn with_emptied<'a>(writes: &'a [Write], emptied: &[String], fields: &Section) -> Cow<'a, [Write]> {
     let gone: Vec<Write> = emptied
         .iter()
-        .filter(|path| leaves.get(path).is_some())
+        .filter(|path| fields.get(path).is_some())
         .map(|path| (path.clone(), None))
         .collect();
     if gone.is_empty() { Cow::Borrowed(writes) } else { Cow::Owned([writes, &gone].concat()) }

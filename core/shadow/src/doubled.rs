@@ -7,7 +7,7 @@
 use sha2::{Digest, Sha256};
 
 use crate::document::Shadow;
-use crate::leaves::{Leaf, overlapping};
+use crate::fields::{Field, overlapping};
 use crate::section::Section;
 use crate::stamp::Stamp;
 use crate::wire::{Reader, WireError, Writer};
@@ -41,14 +41,14 @@ impl Replaced {
 
     /// The merged section without the second copies that have just arrived, if there are any.
     fn without_copies(&self, before: &Section, merged: &Section) -> Option<Section> {
-        let is_copy = |leaf: &&Leaf| {
-            self.0.iter().any(|(request, path)| *request == leaf.dot.request && *path == digest_of(leaf))
-                && !before.holds(leaf)
+        let is_copy = |field: &&Field| {
+            self.0.iter().any(|(request, path)| *request == field.dot.request && *path == digest_of(field))
+                && !before.holds(field)
                 // A copy that has replaced a later value must stay in place of that value.
-                && overlapping(&before.values, &leaf.path).all(|at| merged.holds(&before.values[at]))
+                && overlapping(&before.values, &field.path).all(|at| merged.holds(&before.values[at]))
         };
         merged.iter().find(is_copy)?;
-        Some(Section::new(merged.iter().filter(|leaf| !is_copy(leaf)).cloned().collect(), []))
+        Some(Section::new(merged.iter().filter(|field| !is_copy(field)).cloned().collect(), []))
     }
 }
 
@@ -58,7 +58,7 @@ impl Shadow {
         let mut all = std::mem::take(&mut self.replaced.0);
         for (before, after) in before.sections().into_iter().zip(self.sections()) {
             let gone = before.values.iter().filter(|it| it.dot.request != 0 && !after.holds(it));
-            all.extend(gone.map(|leaf| (leaf.dot.request, digest_of(leaf))));
+            all.extend(gone.map(|field| (field.dot.request, digest_of(field))));
         }
         all.drain(..all.len().saturating_sub(REPLACED_MAX));
         self.replaced.0 = all;
@@ -66,9 +66,9 @@ impl Shadow {
 
     /// Whether both states show the same writes, though perhaps other copies of them. A device must not get a command for each copy.
     pub fn shows_same_writes(&self, other: &Self) -> bool {
-        fn write_of(leaf: &Leaf) -> (&str, Option<&str>, u32, Option<Stamp>) {
-            let request = leaf.dot.request;
-            (&leaf.path, leaf.value.as_deref(), request, (request == 0).then_some(leaf.stamp))
+        fn write_of(field: &Field) -> (&str, Option<&str>, u32, Option<Stamp>) {
+            let request = field.dot.request;
+            (&field.path, field.value.as_deref(), request, (request == 0).then_some(field.stamp))
         }
         let mut pairs = self.sections().into_iter().zip(other.sections());
         pairs.all(|(mine, theirs)| mine.live().map(write_of).eq(theirs.live().map(write_of)))
@@ -78,13 +78,13 @@ impl Shadow {
 
     /// Call this after the merge of a peer's values. `true` when a value was dropped.
     pub fn drop_second_copies(&mut self, before: &Self, seq: u64) -> bool {
-        let desired = self.replaced.without_copies(before.desired.leaves(), self.desired.leaves());
+        let desired = self.replaced.without_copies(before.desired.fields(), self.desired.fields());
         let reported = self.replaced.without_copies(&before.reported, &self.reported);
         desired.is_some_and(|next| self.desired.rewrite(seq, |it| it.advance_to(next, seq)))
             | reported.is_some_and(|next| self.reported.advance_to(next, seq))
     }
 }
 
-fn digest_of(leaf: &Leaf) -> [u8; 4] {
-    *Sha256::digest(leaf.path.as_bytes()).first_chunk().expect("a digest has 32 bytes")
+fn digest_of(field: &Field) -> [u8; 4] {
+    *Sha256::digest(field.path.as_bytes()).first_chunk().expect("a digest has 32 bytes")
 }

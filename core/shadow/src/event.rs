@@ -1,4 +1,4 @@
-//! Events of a hub for logs and metrics.
+//! Events of a service for logs and metrics.
 
 use outpost_model::NodeId;
 
@@ -6,7 +6,7 @@ use crate::key::ShadowKey;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// Give this message to this client only, see [`crate::Hub::handle_foreign`].
+    /// Give this message to this client only, see [`crate::ShadowService::handle_foreign`].
     ForDevice { client: String, topic: String, payload: Vec<u8> },
     /// A message of another node had no room to wait for the merge.
     ForeignDropped { key: ShadowKey },
@@ -65,6 +65,6 @@ pub enum Event {
     Dropped { key: ShadowKey },
     /// Shadows have left the share of this leaf. Those that were kept exist only here from now on.
     LeftShare { dropped: usize, kept: usize },
-    /// The answer to [`crate::Hub::catch_up`]. The messages for the peer's changes came before this event.
+    /// The answer to [`crate::ShadowService::catch_up`]. The messages for the peer's changes came before this event.
     CaughtUp { peer: NodeId, number: u64 },
 }

@@ -11,12 +11,12 @@ use crate::desired::Merged;
 use crate::document::Shadow;
 use crate::event::Event;
 use crate::forward::NOT_RESPONSIBLE;
-use crate::hub::{Hub, Output, PeerError};
 use crate::item::Item;
 use crate::key::ShadowKey;
 use crate::mutations::{Mutation, is_active};
 use crate::notify::ChangeOrigin;
 use crate::peer::{FeedRange, Greeting, Peer};
+use crate::service::{Output, PeerError, ShadowService};
 use crate::sites::LEAF_SLOT;
 use crate::sync::{Frame, HELLO_SLOTS_MAX, Hello, PEERS_MAX};
 use crate::version::SLOTS;
@@ -38,7 +38,7 @@ struct Scratch {
     is_new_version: bool,
 }
 
-impl Hub {
+impl ShadowService {
     /// Frames of the peer may follow.
     pub fn peer_up(&mut self, peer: NodeId, now: Now) {
         self.peer_reached(peer, false, now);

@@ -1,4 +1,4 @@
-//! Entry points for tools: arbitrary bytes as requests to a new hub (fuzz target `shadow_json`, corpus test), a
+//! Entry points for tools: arbitrary bytes as requests to a new service (fuzz target `shadow_json`, corpus test), a
 //! write without its request (bench `report`), and frames as text (the simulator).
 
 use std::collections::BTreeMap;
@@ -11,32 +11,32 @@ use crate::request::{Update, parse_update};
 use crate::seen::WriterId;
 use crate::stamp::Stamp;
 use crate::version::Class;
-use crate::{Effect, Hub, HubConfig, Limits, Output, RequestKind, Rules, ShadowKey};
+use crate::{Effect, Limits, Output, RequestKind, Rules, ShadowConfig, ShadowKey, ShadowService};
 
 /// Sends the bytes as updates, as a get and as a delete.
 ///
 /// # Panics
-/// When a request has not exactly one answer, an answer is not JSON, or the written rows restore a different hub.
+/// When a request has not exactly one answer, an answer is not JSON, or the written rows restore a different service.
 pub fn exercise(request: &[u8]) {
     let now = Now { mono_ms: 0, wall_ms: 1_700_000_000_000 };
-    let mut hub = Hub::new(config(), 1, Hlc::default());
+    let mut service = ShadowService::new(config(), 1, Hlc::default());
     let mut rows = BTreeMap::new();
     for (id, kind) in
         [RequestKind::Update, RequestKind::Update, RequestKind::Get, RequestKind::Delete]
             .into_iter()
             .enumerate()
     {
-        hub.handle_request(ShadowKey::classic("lamp"), kind, request, id as u64, None, now);
-        assert_eq!(answers(&mut hub, &mut rows), 1, "{kind:?} has one answer");
+        service.handle_request(ShadowKey::classic("lamp"), kind, request, id as u64, None, now);
+        assert_eq!(answers(&mut service, &mut rows), 1, "{kind:?} has one answer");
     }
-    let mut again = Hub::new(config(), 2, Hlc::default());
+    let mut again = ShadowService::new(config(), 2, Hlc::default());
     for (key, value) in rows {
-        again.load_row(&key, &value).expect("a hub reads its own rows");
+        again.load_row(&key, &value).expect("a service reads its own rows");
     }
-    assert_eq!(again.fingerprint(), hub.fingerprint(), "the rows are the hub");
+    assert_eq!(again.fingerprint(), service.fingerprint(), "the rows are the service");
 }
 
-/// A frame between two hubs as text, with the names and values that the frame has in compressed form. `None`: the frame is
+/// A frame between two services as text, with the names and values that the frame has in compressed form. `None`: the frame is
 /// malformed.
 pub fn describe_frame(frame: &[u8]) -> Option<String> {
     crate::sync::Frame::decode(frame).ok().map(|frame| format!("{frame:?}"))
@@ -78,9 +78,9 @@ impl Written {
     }
 }
 
-fn config() -> HubConfig {
+fn config() -> ShadowConfig {
     let limits = Limits::default();
-    HubConfig {
+    ShadowConfig {
         node: NodeId(1),
         node_name: "fuzz".to_owned(),
         limits,
@@ -90,9 +90,9 @@ fn config() -> HubConfig {
 }
 
 /// Applies rows; returns the number of answers.
-fn answers(hub: &mut Hub, rows: &mut BTreeMap<Vec<u8>, Vec<u8>>) -> usize {
+fn answers(service: &mut ShadowService, rows: &mut BTreeMap<Vec<u8>, Vec<u8>>) -> usize {
     let mut count = 0;
-    while let Some(effect) = hub.poll_effect() {
+    while let Some(effect) = service.poll_effect() {
         let Effect::Commit { rows: changed, then, .. } = effect else {
             panic!("nothing goes out before it is durable")
         };

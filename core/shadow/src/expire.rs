@@ -4,11 +4,11 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use outpost_model::Now;
 
-use crate::hub::Hub;
 use crate::key::ShadowKey;
+use crate::service::ShadowService;
 
-impl Hub {
-    /// Handles elapsed time, see [`Hub::next_tick_ms`].
+impl ShadowService {
+    /// Handles elapsed time, see [`ShadowService::next_tick_ms`].
     pub fn handle_tick(&mut self, now: Now) {
         self.mono_ms = now.mono_ms;
         self.keep_time(now);
@@ -31,7 +31,7 @@ impl Hub {
         self.finish();
     }
 
-    /// Monotonic time of the next [`Hub::handle_tick`]. Ask again after every call.
+    /// Monotonic time of the next [`ShadowService::handle_tick`]. Ask again after every call.
     pub fn next_tick_ms(&self, now: Now) -> Option<u64> {
         let sweep = self.sweep_at_ms.or((!self.shadows.is_empty()).then_some(0));
         let continues = self.too_much_history() > 0

@@ -5,11 +5,11 @@ use std::collections::btree_map::Entry;
 
 use outpost_model::{NodeId, Now};
 
-use crate::hub::{Hub, Output};
 use crate::item::Item;
 use crate::key::ShadowKey;
 use crate::pace::{LinkQuality, PACE_BYTES_S_MAX};
 use crate::peer::{FeedRange, Peer};
+use crate::service::{Output, ShadowService};
 use crate::sync::{FRAME_BYTES_AIM, Frame};
 
 /// Items created in one round of sending, so that two peers at the same position do not load a document twice.
@@ -23,7 +23,7 @@ struct Collected {
     upto: u64,
 }
 
-impl Hub {
+impl ShadowService {
     pub fn handle_link_quality(&mut self, peer: NodeId, quality: LinkQuality, now: Now) {
         self.mono_ms = now.mono_ms;
         if let Some(known) = self.try_peer_mut(peer).filter(|known| known.up) {

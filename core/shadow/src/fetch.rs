@@ -13,10 +13,10 @@ use std::collections::BTreeSet;
 
 use outpost_model::{NodeId, Now};
 
-use crate::hub::Hub;
 use crate::key::{RequestKind, ShadowKey};
 use crate::peer::Peer;
 use crate::request::{Reject, parse_bare, parse_update, token_of};
+use crate::service::ShadowService;
 
 /// A shadow that was requested from peers.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(crate) struct Fetch {
     requests: Vec<Waiting>,
 }
 
-/// The arguments of [`Hub::handle_request`].
+/// The arguments of [`ShadowService::handle_request`].
 #[derive(Debug)]
 pub(crate) struct Waiting {
     pub kind: RequestKind,
@@ -38,9 +38,9 @@ pub(crate) struct Waiting {
     pub client: Option<String>,
 }
 
-impl Hub {
+impl ShadowService {
     /// Whether this node lacks a shadow that its first sync may still bring, or that it may have had no room for. A reader of
-    /// [`Hub::document`] must not take such a shadow for absent.
+    /// [`ShadowService::document`] must not take such a shadow for absent.
     pub fn is_unknown(&self, key: &ShadowKey) -> bool {
         self.shadows.facts(key).is_none()
             && self.may_lack_shadows_of(key)
@@ -52,7 +52,7 @@ impl Hub {
         self.first_sync_source(key).is_some()
     }
 
-    /// Whether a request has to pass [`Hub::fetch_first`].
+    /// Whether a request has to pass [`ShadowService::fetch_first`].
     pub(crate) fn should_fetch(&self, key: &ShadowKey) -> bool {
         self.fetches.contains_key(key)
             || (self.is_in_doubt(key, &BTreeSet::new()) && key.is_valid())

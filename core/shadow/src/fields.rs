@@ -1,7 +1,7 @@
 //! The values of a shadow and their paths.
 //!
 //! A path is `d` (desired) or `r` (reported), then each key preceded by a unit separator. Objects are not stored; an
-//! array is one leaf.
+//! array is one field.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -19,20 +19,20 @@ pub const SEPARATOR: char = '\u{1f}';
 pub const EXISTS: &str = "e";
 /// Longest path in a frame or row. A state of 30 KB, the most AWS software allows, cannot have a longer one.
 pub const PATH_BYTES_MAX: usize = 32 << 10;
-/// Longest value of a leaf in a frame or row, as JSON text.
+/// Longest value of a field in a frame or row, as JSON text.
 pub const VALUE_BYTES_MAX: usize = 32 << 10;
-/// Leaves of one section in a frame or row, rivals included. Lower: a valid shadow with many conflicts is rejected; higher: one
+/// Fields of one section in a frame or row, rivals included. Lower: a valid shadow with many conflicts is rejected; higher: one
 /// shadow may occupy more memory.
-pub const LEAVES_MAX: usize = 16 << 10;
-/// Approximate memory of a leaf without its text.
-pub const LEAF_MEMORY: usize = size_of::<Leaf>() + 32;
+pub const FIELDS_MAX: usize = 16 << 10;
+/// Approximate memory of a field without its text.
+pub const FIELD_MEMORY: usize = size_of::<Field>() + 32;
 
 /// A path and its new value as JSON text; `None` removes.
 pub type Write = (String, Option<String>);
 
 /// A value at a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leaf {
+pub struct Field {
     pub path: Box<str>,
     pub stamp: Stamp,
     pub dot: Dot,
@@ -46,7 +46,7 @@ pub struct Leaf {
     pub is_shown: bool,
 }
 
-impl Leaf {
+impl Field {
     pub fn new(path: &str, stamp: Stamp, dot: Dot, value: Option<&str>) -> Self {
         Self {
             path: path.into(),
@@ -89,7 +89,7 @@ impl Leaf {
     /// Chooses between two copies of one write. A corrected stamp is the lower one. Different texts come only from a faulty
     /// node, and the greater text wins everywhere.
     pub fn or_corrected<'a>(&'a self, copy: &'a Self) -> &'a Self {
-        std::cmp::min_by_key(self, copy, |leaf| (leaf.stamp, Reverse(&leaf.value)))
+        std::cmp::min_by_key(self, copy, |field| (field.stamp, Reverse(&field.value)))
     }
 
     pub fn text_bytes(&self) -> usize {
@@ -102,27 +102,28 @@ impl Leaf {
     }
 }
 
-/// The places of the leaves at a path, among leaves that are sorted by path.
-pub fn at(sorted: &[Leaf], path: &str) -> Range<usize> {
-    let first = sorted.partition_point(|leaf| *leaf.path < *path);
-    first..first + sorted[first..].partition_point(|leaf| *leaf.path == *path)
+/// The places of the fields at a path, among fields that are sorted by path.
+pub fn at(sorted: &[Field], path: &str) -> Range<usize> {
+    let first = sorted.partition_point(|field| *field.path < *path);
+    first..first + sorted[first..].partition_point(|field| *field.path == *path)
 }
 
-/// The places of the leaves above, at and below a path.
-pub fn overlapping(sorted: &[Leaf], path: &str) -> impl Iterator<Item = usize> {
+/// The places of the fields above, at and below a path.
+pub fn overlapping(sorted: &[Field], path: &str) -> impl Iterator<Item = usize> {
     let here = at(sorted, path);
     let end_of = |last: u8| {
-        let is_within =
-            |leaf: &Leaf| leaf.path.starts_with(path) && leaf.path.as_bytes()[path.len()] <= last;
+        let is_within = |field: &Field| {
+            field.path.starts_with(path) && field.path.as_bytes()[path.len()] <= last
+        };
         here.end + sorted[here.end..].partition_point(is_within)
     };
     let below = end_of(SEPARATOR as u8 - 1)..end_of(SEPARATOR as u8);
     ancestors(path).flat_map(|above| at(sorted, above)).chain(here).chain(below)
 }
 
-/// The requests that wrote these leaves, sorted.
-pub fn requests_of<'a>(leaves: impl Iterator<Item = &'a Leaf>) -> Vec<(Stamp, Dot)> {
-    let mut requests: Vec<_> = leaves.map(|leaf| (leaf.stamp, leaf.dot)).collect();
+/// The requests that wrote these fields, sorted.
+pub fn requests_of<'a>(fields: impl Iterator<Item = &'a Field>) -> Vec<(Stamp, Dot)> {
+    let mut requests: Vec<_> = fields.map(|field| (field.stamp, field.dot)).collect();
     requests.sort_unstable();
     requests.dedup();
     requests
@@ -152,18 +153,18 @@ pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices(SEPARATOR).map(move |(at, _)| &path[..at])
 }
 
-/// Live leaves as nested objects. `None`: there are none.
-pub fn tree<'a>(leaves: impl Iterator<Item = &'a Leaf>) -> Option<Value> {
+/// Live fields as nested objects. `None`: there are none.
+pub fn tree<'a>(fields: impl Iterator<Item = &'a Field>) -> Option<Value> {
     let mut root = Value::Object(Map::new());
     let mut any = false;
-    for leaf in leaves {
+    for field in fields {
         any = true;
         let mut parent = &mut root;
-        for key in leaf.path.split(SEPARATOR).skip(1) {
-            let object = parent.as_object_mut().expect("a live leaf never lies below another");
+        for key in field.path.split(SEPARATOR).skip(1) {
+            let object = parent.as_object_mut().expect("a live field never lies below another");
             parent = object.entry(key).or_insert_with(|| Value::Object(Map::new()));
         }
-        *parent = leaf.json();
+        *parent = field.json();
     }
     any.then_some(root)
 }

@@ -1,10 +1,10 @@
-//! The hub's figures for monitoring.
+//! The service's figures for monitoring.
 
 use outpost_model::{Meter, Observe};
 
 /// Counters since the start, and current sizes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct HubStats {
+pub struct ShadowStats {
     /// Existing shadows.
     pub shadows: usize,
     /// Records, deleted shadows included.
@@ -53,7 +53,7 @@ pub struct HubStats {
     pub pace_bytes_s: u64,
 }
 
-impl Observe for HubStats {
+impl Observe for ShadowStats {
     fn observe(&self, meter: &mut dyn Meter) {
         meter.set("shadows.stored", self.shadows);
         meter.set("shadows.deleted_forgotten_total", self.deleted_forgotten);

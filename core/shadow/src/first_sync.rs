@@ -9,8 +9,8 @@ use outpost_model::share::thing_matches;
 use outpost_model::{NodeId, Share};
 
 use crate::cache::{read_row_key, row_key};
-use crate::hub::Hub;
 use crate::key::ShadowKey;
+use crate::service::ShadowService;
 use crate::wire::{Reader, WireError, Writer};
 
 /// Alone: the source and the things. Before the key of a shadow's row: that shadow is partial.
@@ -51,7 +51,7 @@ impl FirstSync {
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// A source that was forgotten is not awaited.
     pub(crate) fn is_in_first_sync(&self) -> bool {
         self.first_sync.source.is_some_and(|(source, _)| self.peers.contains_key(&source))

@@ -1,6 +1,6 @@
 //! Questions about the shadows of a fleet: the effect that an update would have, open deltas, and whether a site has a write.
 //!
-//! Nothing here changes the hub. All answers come from the shadows and from the positions in the feed.
+//! Nothing here changes the service. All answers come from the shadows and from the positions in the feed.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use outpost_model::NodeId;
 use serde_json::{Map, Value};
 
 use crate::document::Shadow;
-use crate::hub::Hub;
+use crate::fields::{Field, SEPARATOR};
 use crate::key::ShadowKey;
-use crate::leaves::{Leaf, SEPARATOR};
 use crate::request::{Reject, Update, parse_update};
+use crate::service::ShadowService;
 
 /// The effect that an update would have on this node's copy of a shadow.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,11 +37,11 @@ pub struct OpenDelta {
     pub values: Vec<OpenValue>,
     /// The logical times of the writes of these values. They name the writes on all nodes.
     pub writes: BTreeSet<u64>,
-    /// See [`Hub::site_has`].
+    /// See [`ShadowService::site_has`].
     pub site_has: Option<bool>,
 }
 
-impl Hub {
+impl ShadowService {
     /// Applies the checks of an update that do not depend on a shadow.
     pub fn check_update(&self, payload: &[u8]) -> Result<Update, Reject> {
         parse_update(payload, &self.config.limits).map_err(|(reject, _)| reject)
@@ -85,19 +85,19 @@ impl Hub {
         site: Option<NodeId>,
     ) -> Option<OpenDelta> {
         let shadow = self.shadows.get(key).filter(|shadow| shadow.exists())?;
-        let is_asked = |leaf: &&Leaf| {
+        let is_asked = |field: &&Field| {
             let is_below = |rest: &str| rest.is_empty() || rest.starts_with('.');
-            below.is_empty() || dotted(leaf).strip_prefix(below).is_some_and(is_below)
+            below.is_empty() || dotted(field).strip_prefix(below).is_some_and(is_below)
         };
-        shadow.desired.leaves().live().find(is_asked)?;
-        let open: Vec<&Leaf> = shadow.delta_leaves().filter(is_asked).collect();
+        shadow.desired.fields().live().find(is_asked)?;
+        let open: Vec<&Field> = shadow.delta_fields().filter(is_asked).collect();
         let state = if open.is_empty() { Value::Null } else { shadow.state() };
-        let value = |leaf: &&Leaf| OpenValue {
-            key: dotted(leaf),
-            desired: leaf.json(),
-            reported: levels(leaf).fold(&state["reported"], |value, key| &value[key]).clone(),
+        let value = |field: &&Field| OpenValue {
+            key: dotted(field),
+            desired: field.json(),
+            reported: levels(field).fold(&state["reported"], |value, key| &value[key]).clone(),
         };
-        let writes = open.iter().map(|leaf| leaf.stamp.hlc.0).collect();
+        let writes = open.iter().map(|field| field.stamp.hlc.0).collect();
         let site_has = site.and_then(|site| self.site_has_all(site, &shadow, &writes));
         Some(OpenDelta { values: open.iter().map(value).collect(), writes, site_has })
     }
@@ -105,8 +105,8 @@ impl Hub {
     /// The value that a device reports at a dotted key, as JSON text.
     pub fn reported_at(&self, key: &ShadowKey, at: &str) -> Option<String> {
         let shadow = self.shadows.get(key)?;
-        let leaf = shadow.reported.live().find(|leaf| dotted(leaf) == at)?;
-        leaf.value.as_deref().map(crate::history::cut)
+        let field = shadow.reported.live().find(|field| dotted(field) == at)?;
+        field.value.as_deref().map(crate::history::cut)
     }
 
     /// Whether the node `site` has stored these writes of `desired`. `None`: this node cannot know. Ask the site itself or its
@@ -117,9 +117,9 @@ impl Hub {
 
     fn site_has_all(&self, site: NodeId, shadow: &Shadow, writes: &BTreeSet<u64>) -> Option<bool> {
         let (mut found, mut is_sure) = (BTreeSet::new(), true);
-        for leaf in shadow.desired.leaves().live().filter(|it| writes.contains(&it.stamp.hlc.0)) {
-            found.insert(leaf.stamp.hlc.0);
-            match self.site_has_value(site, leaf) {
+        for field in shadow.desired.fields().live().filter(|it| writes.contains(&it.stamp.hlc.0)) {
+            found.insert(field.stamp.hlc.0);
+            match self.site_has_value(site, field) {
                 Some(false) => return Some(false),
                 answer => is_sure &= answer.is_some(),
             }
@@ -127,39 +127,39 @@ impl Hub {
         if found == *writes { is_sure.then_some(true) } else { Some(false) }
     }
 
-    fn site_has_value(&self, site: NodeId, leaf: &Leaf) -> Option<bool> {
-        if site == self.config.node || is_accepted_by(leaf, site) {
+    fn site_has_value(&self, site: NodeId, field: &Field) -> Option<bool> {
+        if site == self.config.node || is_accepted_by(field, site) {
             return Some(true);
         }
         let peer = self.peer(site)?;
-        if leaf.seq <= peer.seen {
+        if field.seq <= peer.seen {
             return Some(true);
         }
         let is_unsent = match self.last_position_seq(site) {
             // The leaf may have the write from its former hub, or a comparison has found the write there.
             Some(0) if peer.feed == 0 || peer.read > 0 => false,
-            Some(last) => leaf.seq > last.max(peer.sending.sent),
+            Some(last) => field.seq > last.max(peer.sending.sent),
             // A member gets the writes of other nodes also on other ways.
             None => {
                 !peer.up
-                    && is_accepted_by(leaf, self.config.node)
-                    && leaf.stamp.hlc.ms() > peer.last_contact_ms
+                    && is_accepted_by(field, self.config.node)
+                    && field.stamp.hlc.ms() > peer.last_contact_ms
             }
         };
         is_unsent.then_some(false)
     }
 }
 
-fn is_accepted_by(leaf: &Leaf, node: NodeId) -> bool {
-    leaf.stamp.node == node.0
+fn is_accepted_by(field: &Field, node: NodeId) -> bool {
+    field.stamp.node == node.0
 }
 
-fn levels(leaf: &Leaf) -> impl Iterator<Item = &str> {
-    leaf.path.split(SEPARATOR).skip(1)
+fn levels(field: &Field) -> impl Iterator<Item = &str> {
+    field.path.split(SEPARATOR).skip(1)
 }
 
-fn dotted(leaf: &Leaf) -> String {
-    levels(leaf).collect::<Vec<_>>().join(".")
+fn dotted(field: &Field) -> String {
+    levels(field).collect::<Vec<_>>().join(".")
 }
 
 /// The state after an update: null deletes, objects merge, and an empty object is absent.

@@ -16,8 +16,8 @@ use outpost_model::Now;
 use serde_json::Value;
 
 use crate::event::Event;
-use crate::hub::{Hub, Output};
 use crate::key::{RequestKind, ShadowKey, parse_topic};
+use crate::service::{Output, ShadowService};
 
 /// Bytes of the answers of other nodes that wait for a merge before their devices get them. Further answers are dropped, and
 /// `delta` and `documents` announce the merge alone. `outpost_shadows_outdated_total`
@@ -79,7 +79,7 @@ impl Held {
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// Takes another node's message for a device. What holds of the message returns as [`Event::ForDevice`].
     pub fn handle_foreign(&mut self, client: &str, topic: &str, payload: &[u8], now: Now) {
         let Some((key, statement)) = Statement::of(topic) else { return };

@@ -16,10 +16,10 @@ use outpost_model::{NodeId, Now};
 use sha2::{Digest, Sha256};
 
 use crate::event::Event;
-use crate::hub::{Hub, Output};
 use crate::key::{RequestKind, ShadowKey};
 use crate::request::{Reject, Update};
 use crate::serve::Standing;
+use crate::service::{Output, ShadowService};
 use crate::sync::{ForwardedKind, Frame};
 use crate::version::{BLOCK, SLOT_BASE};
 
@@ -90,7 +90,7 @@ pub(crate) enum Route {
     Back,
 }
 
-impl Hub {
+impl ShadowService {
     pub(crate) fn decide(&mut self, request: Request, now: Now) {
         // A leaf cannot see that a home is unreachable, so its hub takes the shadow over and hands it on.
         if let (ForwardedKind::SetHome(leaf), Some((peer, _))) = (request.kind, request.from)

@@ -8,10 +8,10 @@ use outpost_model::{Hlc, NodeId, Now};
 use serde::{Deserialize, Serialize};
 
 use crate::document::Shadow;
-use crate::hub::Hub;
+use crate::fields::{Field, SEPARATOR};
 use crate::key::ShadowKey;
-use crate::leaves::{Leaf, SEPARATOR};
 use crate::section::Section;
+use crate::service::ShadowService;
 use crate::stamp::Stamp;
 use crate::wire::WireError;
 
@@ -160,7 +160,7 @@ impl History {
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// The history of a shadow on this node, newest first.
     pub fn history(&self, key: &ShadowKey, limit: usize) -> Vec<Entry> {
         self.history.entries_of(key).take(limit).cloned().collect()
@@ -285,7 +285,7 @@ impl Hub {
 
     fn save_history(&mut self, rows: Vec<Row>) {
         for (seq, row) in rows {
-            self.save_row([&[crate::hub::ROW_HISTORY], &seq.to_be_bytes()[..]].concat(), row);
+            self.save_row([&[crate::service::ROW_HISTORY], &seq.to_be_bytes()[..]].concat(), row);
         }
     }
 }
@@ -311,11 +311,11 @@ fn changes(before: &Shadow, after: &Shadow, (at, node): (Hlc, &str)) -> Vec<Chan
     for (before, after) in before.sections().into_iter().zip(after.sections()) {
         let lost = after.conflicts().filter(|(_, loser)| before.shows(&loser.path, loser.stamp));
         let in_conflict: BTreeSet<&str> = lost.flat_map(|(a, b)| [&*a.path, &*b.path]).collect();
-        let change = |leaf: &Leaf| change(leaf, in_conflict.contains(&*leaf.path));
-        for leaf in after.live() {
-            let old = before.get(&leaf.path).and_then(|old| old.value.as_deref());
-            if old != leaf.value.as_deref() {
-                all.push(Change { replaced: old.map(cut), ..change(leaf) });
+        let change = |field: &Field| change(field, in_conflict.contains(&*field.path));
+        for field in after.live() {
+            let old = before.get(&field.path).and_then(|old| old.value.as_deref());
+            if old != field.value.as_deref() {
+                all.push(Change { replaced: old.map(cut), ..change(field) });
             }
         }
         all.extend(before.live().filter(|old| after.get(&old.path).is_none()).map(|old| {
@@ -339,12 +339,12 @@ fn kept(before: &Shadow, after: &Shadow) -> Vec<Change> {
     before.sections().into_iter().zip(after.sections()).flat_map(of_section).collect()
 }
 
-fn change(leaf: &Leaf, conflict: bool) -> Change {
+fn change(field: &Field, conflict: bool) -> Change {
     Change {
-        path: aws_name(&leaf.path),
-        value: leaf.value.as_deref().map(cut),
-        written_ms: leaf.stamp.hlc.ms(),
-        node: node_of(leaf.stamp),
+        path: aws_name(&field.path),
+        value: field.value.as_deref().map(cut),
+        written_ms: field.stamp.hlc.ms(),
+        node: node_of(field.stamp),
         replaced: None,
         conflict,
     }

@@ -13,10 +13,10 @@ use outpost_model::{Hlc, NodeId, Now};
 
 use crate::document::Shadow;
 use crate::event::Event;
-use crate::hub::{Hub, Output};
 use crate::key::ShadowKey;
 use crate::mutations::{Mutation, is_active};
 use crate::request::Reject;
+use crate::service::{Output, ShadowService};
 use crate::version::{self, Class, VERSION_MAX};
 
 /// Assumed rate of version numbers, for a takeover without contact. Lower: a device may have seen higher numbers than
@@ -82,7 +82,7 @@ pub enum PreviousHome {
     IsGone,
 }
 
-impl Hub {
+impl ShadowService {
     /// The device of this shadow is connected here: the home follows it, with the old home's consent or, if that is
     /// unreachable, without. Cheap when this node is the home already.
     pub fn device_here(&mut self, key: &ShadowKey, now: Now) {

@@ -3,8 +3,8 @@
 use crate::change::WireChange;
 use crate::desired::{Merged, Part, Unsound};
 use crate::document::Shadow;
+use crate::fields::Field;
 use crate::home::{Home, NodeSlot};
-use crate::leaves::Leaf;
 use crate::mutations::{Mutation, is_active};
 use crate::overrides::Marks;
 use crate::section::Section;
@@ -25,7 +25,7 @@ pub struct Item {
     pub reported: Option<Delta>,
     pub desired: Option<Part>,
     /// Stands for both sections on a link to an [`crate::earlier`] release.
-    pub registers: Option<Vec<Leaf>>,
+    pub registers: Option<Vec<Field>>,
 }
 
 impl Shadow {
@@ -108,7 +108,7 @@ impl Shadow {
         let has_desired = item
             .desired
             .as_ref()
-            .map_or(self.desired.leaves().is_empty(), |it| self.desired.is_all_of(it));
+            .map_or(self.desired.fields().is_empty(), |it| self.desired.is_all_of(it));
         item.registers.is_some() || (has_reported && has_desired)
     }
 
@@ -132,8 +132,8 @@ impl Item {
     /// Approximate size in a frame, before compression.
     pub fn weight(&self) -> usize {
         let writers: usize = self.sections().map(|section| section.seen.entries().len()).sum();
-        let leaves: usize = self.leaves().map(Leaf::weight).sum();
-        96 + 32 * writers + leaves + self.changes().map(WireChange::weight).sum::<usize>()
+        let fields: usize = self.fields().map(Field::weight).sum();
+        96 + 32 * writers + fields + self.changes().map(WireChange::weight).sum::<usize>()
     }
 
     pub fn latest(&self) -> u64 {
@@ -147,7 +147,7 @@ impl Item {
 
     /// The stamps of the values.
     pub fn stamps(&self) -> impl Iterator<Item = Stamp> {
-        self.leaves().map(|leaf| leaf.stamp).chain(self.changes().map(WireChange::stamp))
+        self.fields().map(|field| field.stamp).chain(self.changes().map(WireChange::stamp))
     }
 
     fn sections(&self) -> impl Iterator<Item = &Section> {
@@ -155,7 +155,7 @@ impl Item {
         self.reported.iter().map(|delta| &delta.section).chain(base)
     }
 
-    fn leaves(&self) -> impl Iterator<Item = &Leaf> {
+    fn fields(&self) -> impl Iterator<Item = &Field> {
         self.sections().flat_map(Section::iter).chain(self.registers.iter().flatten())
     }
 

@@ -5,8 +5,8 @@ use std::ops::Bound::{self, Excluded, Unbounded};
 use outpost_model::{NodeId, Now};
 
 use crate::cache::Facts;
-use crate::hub::Hub;
 use crate::key::ShadowKey;
+use crate::service::ShadowService;
 
 /// Homes that one tick hands over. Lower: more commits; higher: requests wait for more reads from the disk.
 const HANDED_OVER_AT_ONCE: usize = 128;
@@ -41,9 +41,9 @@ impl Leaving {
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// Hands the homes of this node to the peer `to`, which needs a direct link. With `None` the node stays after all.
-    /// Call this repeatedly until nothing is left; the hub does not store that it leaves.
+    /// Call this repeatedly until nothing is left; the service does not store that it leaves.
     pub fn leave(&mut self, to: Option<NodeId>, now: Now) -> ShadowsLeft {
         self.mono_ms = now.mono_ms;
         let Some(to) = to else {

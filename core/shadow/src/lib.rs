@@ -1,7 +1,7 @@
 //! Device shadows with the interface of AWS IoT, replicated and mergeable. No disk, network, clock or randomness.
 //!
 //! ```text
-//!  hub ─┬─ serve ──── request (parsing of requests), document (answers)
+//!  service ─┬─ serve ──── request (parsing of requests), document (answers)
 //!       ├─ forward ── the node that decides a request; room (a node that is full)
 //!       ├─ fetch ──── a shadow that is not known here yet; first_sync
 //!       ├─ foreign ── the answers of other nodes, for a device
@@ -18,12 +18,12 @@
 //!       ├─ expire ─── overrides (manual changes at a device), policy (precedence of the sections)
 //!       └─ document ─ section (the rule of merges), seen, desired (automerge in epochs), item, version
 //! ```
-//! Start reading at [`hub`].
+//! Start reading at [`service`].
 
 pub mod exercise;
-pub mod hub;
 pub mod json;
 pub mod key;
+pub mod service;
 pub mod stamp;
 
 mod cache;
@@ -40,6 +40,7 @@ mod expire;
 mod feed;
 mod feed_numbers;
 mod fetch;
+mod fields;
 mod figures;
 mod first_sync;
 mod fleet;
@@ -50,7 +51,6 @@ mod home;
 mod idle_exchange;
 mod item;
 mod leave;
-mod leaves;
 mod lost_home;
 mod messages;
 #[cfg(test)]
@@ -88,7 +88,6 @@ pub use fleet::{Forecast, OpenDelta, OpenValue};
 pub use foreign::Statement;
 pub use history::{Change, Entry, What};
 pub use home::{Home, PreviousHome};
-pub use hub::{Effect, Hub, HubConfig, HubStats, Limits, LoadError, Output, PeerError, Rules};
 pub use key::{RequestKind, ShadowKey, parse_topic};
 pub use leave::ShadowsLeft;
 pub use notify::{ChangeOrigin, is_notification, notification_id, resent_delta};
@@ -96,6 +95,9 @@ pub use pace::{LOSSY_FRAME_BYTES_MAX, LinkQuality, PACE_BYTES_S_MAX, WINDOW_BYTE
 pub use policy::{POLICIES_MAX, Policies, Policy, PolicyError, PolicyRule};
 pub use quarantine::Quarantine;
 pub use request::{Reject, Update};
+pub use service::{
+    Effect, Limits, LoadError, Output, PeerError, Rules, ShadowConfig, ShadowService, ShadowStats,
+};
 pub use sites::LeafShare;
 pub use stamp::Stamp;
 pub use why::{Reason, Rival};

@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 use outpost_model::{NodeId, Now};
 
 use crate::home::{Home, PreviousHome};
-use crate::hub::{Hub, ROW_FORGOTTEN};
 use crate::key::ShadowKey;
 use crate::peer::Peer;
+use crate::service::{ROW_FORGOTTEN, ShadowService};
 use crate::wire::{Reader, WireError};
 
 /// Forgotten nodes that are remembered; the one with the oldest contact is dropped first. Lower: shadows that were not
@@ -108,7 +108,7 @@ impl LostHomes {
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// A node is gone for good. For a peer with a link this takes effect when the link goes down. A new link undoes it.
     pub fn forget_peer(&mut self, peer: NodeId, now: Now) {
         // The table of leaves decides when a leaf is gone, and a leaf keeps its hub.

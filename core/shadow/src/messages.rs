@@ -1,6 +1,6 @@
 //! The JSON of answers and notifications, in the formats of AWS IoT.
 //!
-//! The text is written straight from the leaves, which are sorted by path. Members stand in the order of their names.
+//! The text is written straight from the fields, which are sorted by path. Members stand in the order of their names.
 
 use std::io::Write as _;
 
@@ -8,12 +8,12 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::document::Shadow;
-use crate::leaves::{Leaf, SEPARATOR};
+use crate::fields::{Field, SEPARATOR};
 use crate::request::{Reject, Update};
 use crate::stamp::Stamp;
 
-/// A part of a message that is written for each leaf.
-type Content = fn(&mut Vec<u8>, &Leaf);
+/// A part of a message that is written for each field.
+type Content = fn(&mut Vec<u8>, &Field);
 
 /// An object that is being written.
 struct Object<'a> {
@@ -26,7 +26,7 @@ impl Shadow {
         message(token, |body| {
             body.object("metadata", |metadata| self.write_sections(metadata, write_timestamps));
             body.object("state", |state| {
-                state.tree("delta", self.delta_leaves(), write_value);
+                state.tree("delta", self.delta_fields(), write_value);
                 self.write_sections(state, write_value);
             });
             body.value("timestamp", &timestamp_s);
@@ -56,11 +56,11 @@ impl Shadow {
 
     /// The delta message, if there is a difference.
     pub fn delta_message(&self, timestamp_s: u64, token: Option<&str>) -> Option<Vec<u8>> {
-        let leaves: Vec<&Leaf> = self.delta_leaves().collect();
-        (!leaves.is_empty()).then(|| {
+        let fields: Vec<&Field> = self.delta_fields().collect();
+        (!fields.is_empty()).then(|| {
             message(token, |body| {
-                body.tree("metadata", leaves.iter().copied(), write_timestamps);
-                body.tree("state", leaves.iter().copied(), write_value);
+                body.tree("metadata", fields.iter().copied(), write_timestamps);
+                body.tree("state", fields.iter().copied(), write_value);
                 body.value("timestamp", &timestamp_s);
                 body.value("version", &self.version);
             })
@@ -86,7 +86,7 @@ impl Shadow {
     /// Size of the state as compact JSON, to which the size limit applies.
     pub fn state_bytes(&self) -> usize {
         let mut out = Vec::new();
-        write_tree(&mut out, self.desired.leaves().live(), write_value);
+        write_tree(&mut out, self.desired.fields().live(), write_value);
         write_tree(&mut out, self.reported.live(), write_value);
         out.len()
     }
@@ -98,7 +98,7 @@ impl Shadow {
     }
 
     fn write_sections(&self, object: &mut Object<'_>, content: Content) {
-        object.tree("desired", self.desired.leaves().live(), content);
+        object.tree("desired", self.desired.fields().live(), content);
         object.tree("reported", self.reported.live(), content);
     }
 }
@@ -135,11 +135,11 @@ impl Object<'_> {
         write_object(self.member(name), members);
     }
 
-    /// Leaves the member out if there are no leaves.
-    fn tree<'a>(&mut self, name: &str, leaves: impl Iterator<Item = &'a Leaf>, content: Content) {
-        let mut leaves = leaves.peekable();
-        if leaves.peek().is_some() {
-            write_tree(self.member(name), leaves, content);
+    /// Leaves the member out if there are no fields.
+    fn tree<'a>(&mut self, name: &str, fields: impl Iterator<Item = &'a Field>, content: Content) {
+        let mut fields = fields.peekable();
+        if fields.peek().is_some() {
+            write_tree(self.member(name), fields, content);
         }
     }
 }
@@ -162,39 +162,39 @@ fn write_object(out: &mut Vec<u8>, members: impl FnOnce(&mut Object<'_>)) {
     out.push(b'}');
 }
 
-/// Nests live leaves by their paths. Two neighbours share the objects of the keys with which both paths begin.
-fn write_tree<'a>(out: &mut Vec<u8>, leaves: impl Iterator<Item = &'a Leaf>, content: Content) {
+/// Nests live fields by their paths. Two neighbours share the objects of the keys with which both paths begin.
+fn write_tree<'a>(out: &mut Vec<u8>, fields: impl Iterator<Item = &'a Field>, content: Content) {
     let keys = |path: &'a str| path.split(SEPARATOR).skip(1);
     let (mut last, mut open) = (None, 0_usize);
-    for leaf in leaves {
+    for field in fields {
         let shared = last.map_or(0, |last| {
-            keys(last).zip(keys(&leaf.path)).take_while(|(one, other)| one == other).count()
+            keys(last).zip(keys(&field.path)).take_while(|(one, other)| one == other).count()
         });
         if last.is_some() {
-            // A live leaf never lies below another, so the paths differ before either ends.
+            // A live field never lies below another, so the paths differ before either ends.
             out.resize(out.len() + open.saturating_sub(shared + 1), b'}');
             open = shared + 1;
         }
-        for (depth, key) in keys(&leaf.path).enumerate().skip(shared) {
+        for (depth, key) in keys(&field.path).enumerate().skip(shared) {
             if depth >= open {
                 out.push(b'{');
                 open += 1;
             }
             Object { out }.member(key);
         }
-        content(out, leaf);
-        last = Some(&leaf.path);
+        content(out, field);
+        last = Some(&field.path);
     }
     out.resize(out.len() + open, b'}');
 }
 
-fn write_value(out: &mut Vec<u8>, leaf: &Leaf) {
-    out.extend_from_slice(leaf.value.as_deref().unwrap_or("null").as_bytes());
+fn write_value(out: &mut Vec<u8>, field: &Field) {
+    out.extend_from_slice(field.value.as_deref().unwrap_or("null").as_bytes());
 }
 
-fn write_timestamps(out: &mut Vec<u8>, leaf: &Leaf) {
-    let is_array = leaf.value.as_deref().is_some_and(|text| text.trim_start().starts_with('['));
-    timestamps(out, &if is_array { leaf.json() } else { Value::Null }, leaf.stamp.seconds());
+fn write_timestamps(out: &mut Vec<u8>, field: &Field) {
+    let is_array = field.value.as_deref().is_some_and(|text| text.trim_start().starts_with('['));
+    timestamps(out, &if is_array { field.json() } else { Value::Null }, field.stamp.seconds());
 }
 
 /// One timestamp for a scalar, one for each element of an array, and the same structure for an object.
@@ -208,8 +208,8 @@ fn timestamps(out: &mut Vec<u8>, value: &Value, seconds: u64) {
             }
             out.push(b']');
         }
-        Value::Object(fields) => write_object(out, |object| {
-            fields.iter().for_each(|(key, value)| timestamps(object.member(key), value, seconds));
+        Value::Object(members) => write_object(out, |object| {
+            members.iter().for_each(|(key, value)| timestamps(object.member(key), value, seconds));
         }),
         _ => {
             out.extend_from_slice(br#"{"timestamp":"#);
@@ -234,7 +234,7 @@ mod tests {
     use crate::seen::Dot;
 
     #[test]
-    fn the_text_of_random_leaves_is_their_tree() {
+    fn the_text_of_random_fields_is_their_tree() {
         let keys = ["a", "ab", "a\u{1}", "", "é\"{", "b"];
         let values = [Some("1"), Some(r#""{""#), Some("[1,{\"x\":[]}]"), None];
         let mut dice = 7_u64;
@@ -243,7 +243,7 @@ mod tests {
             (dice >> 33) as usize % limit
         };
         for _ in 0..2_000 {
-            let mut leaves = Section::default();
+            let mut fields = Section::default();
             for moment in 1..=below(9) as u64 {
                 let mut path = "d".to_owned();
                 for _ in 0..below(4) {
@@ -253,12 +253,12 @@ mod tests {
                     Stamp::new(Hlc(moment), NodeId(1)),
                     Dot { start: 1, count: moment, request: 0 },
                 );
-                leaves.write(&[(path, values[below(4)].map(str::to_owned))], stamp, dot, 0);
+                fields.write(&[(path, values[below(4)].map(str::to_owned))], stamp, dot, 0);
             }
             let mut text = Vec::new();
-            write_tree(&mut text, leaves.live(), write_value);
-            assert_eq!(serde_json::from_slice(&text).ok(), leaves.state(), "{leaves:?}");
-            assert_eq!(text.len(), leaves.state().map_or(0, |state| state.to_string().len()));
+            write_tree(&mut text, fields.live(), write_value);
+            assert_eq!(serde_json::from_slice(&text).ok(), fields.state(), "{fields:?}");
+            assert_eq!(text.len(), fields.state().map_or(0, |state| state.to_string().len()));
         }
     }
 

@@ -10,9 +10,9 @@ use sha2::{Digest, Sha256};
 
 use crate::document::Shadow;
 use crate::event::Event;
-use crate::hub::{Hub, Output};
 use crate::key::ShadowKey;
 use crate::mutations::{Mutation, is_active};
+use crate::service::{Output, ShadowService};
 use crate::sync::Frame;
 
 const DELTA: &str = "update/delta";
@@ -83,7 +83,7 @@ fn metadata_of(delta: &Value, desired: &Value) -> Value {
     members.iter().map(|(key, value)| (key.clone(), metadata_of(value, &desired[key]))).collect()
 }
 
-impl Hub {
+impl ShadowService {
     /// Asks for [`Event::CaughtUp`] with this number, once this node has published all changes that the peer has now.
     /// Without a link there is no answer; ask again.
     pub fn catch_up(&mut self, peer: NodeId, number: u64, now: Now) {

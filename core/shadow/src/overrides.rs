@@ -12,10 +12,10 @@ use outpost_model::{Hlc, Now};
 use serde_json::Value;
 
 use crate::document::{Shadow, same};
-use crate::hub::Hub;
+use crate::fields::{FIELDS_MAX, Field, PATH_BYTES_MAX, check_path};
 use crate::key::ShadowKey;
-use crate::leaves::{LEAVES_MAX, Leaf, PATH_BYTES_MAX, check_path};
 use crate::policy::{Policies, Policy};
+use crate::service::ShadowService;
 use crate::stamp::Stamp;
 use crate::version;
 use crate::wire::{Reader, WireError, Writer};
@@ -38,7 +38,7 @@ pub struct Satisfied {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Mark {
-    /// The default when no write was satisfied and the leaf is never in the delta.
+    /// The default when no write was satisfied and the field is never in the delta.
     satisfied: Satisfied,
     /// Currently left out of the delta.
     muted: bool,
@@ -90,7 +90,7 @@ impl Marks {
 
     /// The rows of earlier releases lack [`Satisfied::changed`].
     pub fn decode(from: &mut Reader<'_>, has_changed: bool) -> Result<Self, WireError> {
-        let count = from.count(LEAVES_MAX, MARK_MEMORY)?;
+        let count = from.count(FIELDS_MAX, MARK_MEMORY)?;
         let mut marks = BTreeMap::new();
         for _ in 0..count {
             let path = check_path(from.bytes(PATH_BYTES_MAX)?, 'd')?;
@@ -109,7 +109,7 @@ impl Shadow {
     pub fn join_marks(&mut self, theirs: &Marks) -> bool {
         let mut changed = false;
         for (path, satisfied) in theirs.satisfied() {
-            if self.desired.leaves().shows(path, satisfied.write) {
+            if self.desired.fields().shows(path, satisfied.write) {
                 changed |= self.marks.satisfy(path, satisfied);
             }
         }
@@ -118,7 +118,7 @@ impl Shadow {
 
     /// The reported values of the satisfied writes, for [`Self::note_changed_reports`].
     pub fn marked_reports(&self) -> Vec<(Box<str>, Value)> {
-        let report = |path| self.shown(path).map(Leaf::json).unwrap_or_default();
+        let report = |path| self.shown(path).map(Field::json).unwrap_or_default();
         self.marks.satisfied().map(|(path, _)| (path.into(), report(path))).collect()
     }
 
@@ -133,27 +133,27 @@ impl Shadow {
         }
     }
 
-    /// Marks writes satisfied by now, and determines the leaves of the delta. `true` when a write became satisfied.
+    /// Marks writes satisfied by now, and determines the fields of the delta. `true` when a write became satisfied.
     pub fn update_marks(&mut self, thing: &str, policies: &Policies, now: Now) -> bool {
         if policies.is_empty() {
             self.marks.0.values_mut().for_each(|mark| mark.muted = false);
             return false;
         }
         let (mut changed, mut marks) = (false, Marks::default());
-        for leaf in self.desired.leaves().live() {
-            let mark = match policies.of(thing, &leaf.path) {
+        for field in self.desired.fields().live() {
+            let mark = match policies.of(thing, &field.path) {
                 Policy::Controlled => continue,
                 Policy::ReportedOnly => Mark { muted: true, ..Mark::default() },
                 Policy::LocalOverride { expiry_ms } => {
-                    let known = self.marks.0.get(&leaf.path).map(|mark| mark.satisfied);
-                    let known = known.filter(|known| known.write == leaf.stamp);
-                    let is_met = self.is_met(leaf);
-                    let new = is_met.then_some(Satisfied { write: leaf.stamp, changed: Hlc(0) });
+                    let known = self.marks.0.get(&field.path).map(|mark| mark.satisfied);
+                    let known = known.filter(|known| known.write == field.stamp);
+                    let is_met = self.is_met(field);
+                    let new = is_met.then_some(Satisfied { write: field.stamp, changed: Hlc(0) });
                     let Some(mut satisfied) = known.or(new) else { continue };
                     if !is_met && satisfied.changed == Hlc(0) {
                         // The node of the report did not have the mark.
                         satisfied.changed =
-                            self.shown(&leaf.path).map_or(self.touched, |it| it.stamp).hlc;
+                            self.shown(&field.path).map_or(self.touched, |it| it.stamp).hlc;
                     }
                     changed |= known != Some(satisfied);
                     let is_over =
@@ -161,7 +161,7 @@ impl Shadow {
                     Mark { satisfied, muted: is_met || !is_over }
                 }
             };
-            marks.0.insert(leaf.path.clone(), mark);
+            marks.0.insert(field.path.clone(), mark);
         }
         self.marks = marks;
         changed
@@ -169,11 +169,11 @@ impl Shadow {
 
     /// The first expiry of a manual change, in milliseconds since 1970.
     pub fn override_ends_ms(&self, thing: &str, policies: &Policies) -> Option<u64> {
-        let muted = self.desired.leaves().live().filter(|leaf| self.marks.is_muted(&leaf.path));
-        let ends = muted.filter_map(|leaf| match policies.of(thing, &leaf.path) {
+        let muted = self.desired.fields().live().filter(|field| self.marks.is_muted(&field.path));
+        let ends = muted.filter_map(|field| match policies.of(thing, &field.path) {
             Policy::LocalOverride { expiry_ms: Some(ms) } => {
-                let changed = self.marks.0.get(&leaf.path)?.satisfied.changed;
-                (!self.is_met(leaf)).then(|| changed.ms() + ms)
+                let changed = self.marks.0.get(&field.path)?.satisfied.changed;
+                (!self.is_met(field)).then(|| changed.ms() + ms)
             }
             _ => None,
         });
@@ -185,17 +185,17 @@ impl Shadow {
         self.marks.satisfied().filter(|(path, _)| !self.marks.is_muted(path)).count()
     }
 
-    fn is_met(&self, desired: &Leaf) -> bool {
+    fn is_met(&self, desired: &Field) -> bool {
         self.shown(&desired.path).is_some_and(|shown| same(&shown.json(), &desired.json()))
     }
 
     /// The reported value for a path of `desired`.
-    fn shown(&self, path: &str) -> Option<&Leaf> {
+    fn shown(&self, path: &str) -> Option<&Field> {
         self.reported.get(&format!("r{}", &path[1..]))
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// Updates the marks of a changed shadow, before it is shown. `true` when a write became satisfied, which peers
     /// must know.
     pub(crate) fn update_marks(&mut self, key: &ShadowKey, shadow: &mut Shadow, now: Now) -> bool {

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_follows_what_the_link_carries_within_limits() {
+    fn the_bytes_in_flight_follow_the_rate_of_the_link_within_limits() {
         let window = |window_bytes| {
             let mut pace = Pace::default();
             pace.handle_link_quality(LinkQuality {

@@ -15,10 +15,10 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use outpost_model::{Hlc, NodeId};
 
+use crate::fields::{FIELDS_MAX, Field, PATH_BYTES_MAX, check_path};
 use crate::home::Home;
 use crate::item::Item;
 use crate::key::ShadowKey;
-use crate::leaves::{LEAVES_MAX, Leaf, PATH_BYTES_MAX, check_path};
 use crate::mutations::{Mutation, is_active};
 use crate::overrides::{MARK_MEMORY, Marks, Satisfied};
 use crate::seen::WriterId;
@@ -184,7 +184,7 @@ impl Packer {
 
     fn item(&mut self, key: &ShadowKey, item: &Item) {
         let registers = item.registers.iter().flatten().cloned();
-        let (desired, reported): (Vec<Leaf>, Vec<Leaf>) =
+        let (desired, reported): (Vec<Field>, Vec<Field>) =
             registers.partition(|it| it.path.starts_with('d'));
         let flags = [
             (NAMED, key.name.is_some()),
@@ -218,7 +218,7 @@ impl Packer {
         if let Some(delta) = &item.reported {
             self.section(&delta.section, delta.left_out.as_ref(), term);
         } else if !reported.is_empty() {
-            self.leaves(reported.iter(), term);
+            self.fields(reported.iter(), term);
         }
         if let Some(part) = &item.desired {
             self.part(part);
@@ -335,7 +335,7 @@ impl<'a> Unpacker<'a> {
             item.reported = has(REPORTED).then(|| self.section('r', term)).transpose()?;
             item.desired = has(DESIRED).then(|| self.part()).transpose()?;
         } else {
-            let mut registers = if has(REPORTED) { self.leaves('r', term)? } else { Vec::new() };
+            let mut registers = if has(REPORTED) { self.fields('r', term)? } else { Vec::new() };
             registers.extend(if has(DESIRED) { self.desired_registers()? } else { Vec::new() });
             item.registers = Some(registers);
         }
@@ -404,7 +404,7 @@ impl<'a> Unpacker<'a> {
     }
 
     fn marks(&mut self) -> Result<Marks, WireError> {
-        let count = self.from.count(LEAVES_MAX, MARK_MEMORY)?;
+        let count = self.from.count(FIELDS_MAX, MARK_MEMORY)?;
         let mut marks = Marks::default();
         for _ in 0..count {
             let path = self.path('d')?;

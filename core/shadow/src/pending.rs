@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use outpost_model::{NodeId, Now};
 
 use crate::forward::{DECLINED, Request, Route};
-use crate::hub::Hub;
 use crate::key::ShadowKey;
+use crate::service::ShadowService;
 use crate::sync::ForwardedKind;
 
 /// The shadow, and the peer that has forwarded the requests.
@@ -102,7 +102,7 @@ impl Entry {
     }
 }
 
-impl Hub {
+impl ShadowService {
     pub(crate) fn enqueue(&mut self, request: Request, now: Now) {
         let id = queue_of(&request);
         let mut queue = self.pending.queues.remove(&id).unwrap_or_default();

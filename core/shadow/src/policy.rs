@@ -2,7 +2,7 @@
 //!
 //! In AWS `desired` always wins. A control that people also operate by hand, and a measured value, need other rules.
 
-use crate::leaves::SEPARATOR;
+use crate::fields::SEPARATOR;
 
 /// Rules of one node. Lower: a varied fleet cannot be described; higher: each write of `desired` takes longer.
 pub const POLICIES_MAX: usize = 256;

@@ -1,13 +1,13 @@
 //! Quarantine: peers that sent an invalid frame are ignored for a while, with a recorded reason.
 //!
-//! The link stays, as other parts use it. The hub behaves as if there were none, so shadows with that home are
+//! The link stays, as other parts use it. The service behaves as if there were none, so shadows with that home are
 //! decided locally or taken over. At the end [`Event::QuarantineOver`] requests a new link, which starts with a
 //! hello.
 
 use outpost_model::{NodeId, Now};
 
 use crate::event::Event;
-use crate::hub::{Hub, Output, PeerError};
+use crate::service::{Output, PeerError, ShadowService};
 
 /// First quarantine of a peer. Lower: a peer with a wrong clock costs a link and a log line more often; higher: it
 /// returns later after the fault is corrected.
@@ -25,7 +25,7 @@ pub struct Quarantine {
     pub(crate) is_for_clock: bool,
 }
 
-impl Hub {
+impl ShadowService {
     /// Quarantines a peer after a rejected frame. Further frames are not read and do not extend the time.
     pub fn quarantine(&mut self, peer: NodeId, error: &PeerError, now: Now) {
         if self.is_quarantined(peer, now) {

@@ -9,7 +9,7 @@
 //!  Items, out of sequence                   ──────▶     after the last one the position is the head from the beginning
 //! ```
 //! A member of the set is a keyed hash of a shadow's name and digest. When both positions are void, one sketch serves
-//! both directions: the node with the higher id reads it, and then sends the shadows that only it has. A hub creates
+//! both directions: the node with the higher id reads it, and then sends the shadows that only it has. A service creates
 //! one sketch at a time and reads one; others wait. Sketches of a leaf's share are small, and do not wait.
 //!
 //! No state is saved: after a crash the process starts again, with a smaller difference.
@@ -19,9 +19,9 @@ use std::collections::{BTreeSet, HashSet};
 use outpost_model::{NodeId, Now};
 use sha2::{Digest, Sha256};
 
-use crate::hub::{Hub, Output};
 use crate::key::ShadowKey;
 use crate::peer::{DifferingShadows, IncomingSketch, OutgoingSketch, Peer, Reading};
+use crate::service::{Output, ShadowService};
 use crate::sketch::{SYMBOLS_MAX, Symbol};
 use crate::sync::{FRAME_BYTES_AIM, Frame, SketchBegin};
 
@@ -60,7 +60,7 @@ impl Peer {
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// Both greetings have arrived: determines what the peer gets first.
     pub(crate) fn begin_reading(&mut self, peer: NodeId, now: Now) {
         let head = self.head_for(peer);

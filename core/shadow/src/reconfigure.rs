@@ -1,19 +1,19 @@
-//! New limits and policies for a running hub.
+//! New limits and policies for a running service.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
 use outpost_model::Now;
 
-use crate::hub::{Hub, HubConfig};
 use crate::key::ShadowKey;
+use crate::service::{ShadowConfig, ShadowService};
 
 /// Shadows that one tick compares with new policies. Higher: requests wait for more reads from the disk.
 const REVIEWED_AT_ONCE: usize = 64;
 
-impl Hub {
+impl ShadowService {
     /// Replaces limits and rules, except the number of shadows in memory. The following ticks apply changed policies to
     /// the deltas of stored shadows.
-    pub fn reconfigure(&mut self, config: HubConfig) {
+    pub fn reconfigure(&mut self, config: ShadowConfig) {
         if config.rules.policies != self.config.rules.policies {
             self.review_from = Some(Unbounded);
         }

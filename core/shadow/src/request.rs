@@ -3,9 +3,9 @@
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::hub::Limits;
+use crate::fields::SEPARATOR;
 use crate::json::{parse_exact, without_bom};
-use crate::leaves::SEPARATOR;
+use crate::service::Limits;
 
 /// Longest client token in AWS IoT.
 pub const CLIENT_TOKEN_BYTES_MAX: usize = 64;

@@ -10,8 +10,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::document::Shadow;
 use crate::home::Home;
-use crate::hub::Hub;
 use crate::key::ShadowKey;
+use crate::service::ShadowService;
 
 /// The shadows to give up. Saved on disk; the search starts again with each process.
 #[derive(Debug, Default)]
@@ -32,9 +32,9 @@ impl RestoredDisk {
     }
 }
 
-impl Hub {
-    /// Sets the id of the node's store; call this before each [`Hub::peer_up`]. A changed id means that the store is
-    /// an older copy, even if this hub was not running when that was detected.
+impl ShadowService {
+    /// Sets the id of the node's store; call this before each [`ShadowService::peer_up`]. A changed id means that the store is
+    /// an older copy, even if this service was not running when that was detected.
     pub fn set_store_id(&mut self, store_id: u64, now: Now) {
         let before = std::mem::replace(&mut self.restored_disk.store_id, store_id);
         if before == store_id {

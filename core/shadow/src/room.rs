@@ -5,8 +5,8 @@ use outpost_model::Now;
 
 use crate::event::Event;
 use crate::home::Home;
-use crate::hub::{Hub, Output};
 use crate::key::ShadowKey;
+use crate::service::{Output, ShadowService};
 
 /// Room that is reserved for shadows of this node's own clients: a quarter of `limits.shadows_max`, and at most this
 /// many. Lower: peers crowd out more of a site's devices; higher: a node stops storing shadows of peers earlier.
@@ -19,7 +19,7 @@ const FORGOTTEN_AT_ONCE: usize = 1_024;
 /// Pause after a search that has found too few records which all peers have.
 const SEARCH_EVERY_MS: u64 = 1_000;
 
-impl Hub {
+impl ShadowService {
     /// Whether there is no room even for a shadow of this node's own clients.
     pub(crate) fn is_full(&self) -> bool {
         !self.is_below(self.config.limits.shadows_max)

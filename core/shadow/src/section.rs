@@ -16,18 +16,18 @@ use std::ops::Range;
 
 use serde_json::Value;
 
-use crate::leaves::{EXISTS, Leaf, Write, ancestors, at, overlapping, tree};
+use crate::fields::{EXISTS, Field, Write, ancestors, at, overlapping, tree};
 use crate::mutations::{Mutation, is_active};
 use crate::seen::{Dot, Seen, SeenWriter, WriterId};
 use crate::stamp::Stamp;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Section {
-    /// Sorted by [`Leaf::identity`].
-    pub values: Vec<Leaf>,
+    /// Sorted by [`Field::identity`].
+    pub values: Vec<Field>,
     pub seen: Seen,
     /// Only for the writes of [`crate::earlier`] releases. Sorted by path.
-    pub tombstones: Vec<Leaf>,
+    pub tombstones: Vec<Field>,
     /// Sequence number in this node's feed of the last change that may have removed a value. A peer that lacks this change
     /// gets the whole section.
     pub whole_seq: u64,
@@ -35,11 +35,11 @@ pub struct Section {
 
 impl Section {
     /// A section from parts in any order.
-    pub fn new(leaves: Vec<Leaf>, seen: impl IntoIterator<Item = SeenWriter>) -> Self {
-        let (mut values, mut tombstones) = (leaves, Vec::new());
+    pub fn new(fields: Vec<Field>, seen: impl IntoIterator<Item = SeenWriter>) -> Self {
+        let (mut values, mut tombstones) = (fields, Vec::new());
         values.sort_by(|a, b| a.identity().cmp(&b.identity()).then(a.value.cmp(&b.value)));
         values.dedup_by(|a, b| a.identity() == b.identity());
-        tombstones.extend(values.extract_if(.., |leaf| leaf.value.is_none()));
+        tombstones.extend(values.extract_if(.., |field| field.value.is_none()));
         let mut section = Self { values, seen: Seen::new(seen), tombstones, whole_seq: 0 };
         section.choose_shown();
         section
@@ -50,31 +50,31 @@ impl Section {
     }
 
     /// Values, rivals and tombstones.
-    pub fn iter(&self) -> impl Iterator<Item = &Leaf> + Clone {
+    pub fn iter(&self) -> impl Iterator<Item = &Field> + Clone {
         self.values.iter().chain(&self.tombstones)
     }
 
     /// The values that clients see, sorted by path. None lies below another.
-    pub fn live(&self) -> impl Iterator<Item = &Leaf> {
-        self.values.iter().filter(|leaf| leaf.is_shown)
+    pub fn live(&self) -> impl Iterator<Item = &Field> {
+        self.values.iter().filter(|field| field.is_shown)
     }
 
     /// The value that clients see at exactly this path.
-    pub fn get(&self, path: &str) -> Option<&Leaf> {
-        self.values[at(&self.values, path)].iter().find(|leaf| leaf.is_shown)
+    pub fn get(&self, path: &str) -> Option<&Field> {
+        self.values[at(&self.values, path)].iter().find(|field| field.is_shown)
     }
 
     pub fn shows(&self, path: &str, stamp: Stamp) -> bool {
-        self.get(path).is_some_and(|leaf| leaf.stamp == stamp)
+        self.get(path).is_some_and(|field| field.stamp == stamp)
     }
 
-    pub fn holds(&self, leaf: &Leaf) -> bool {
-        find(&self.values, leaf).is_some()
+    pub fn holds(&self, field: &Field) -> bool {
+        find(&self.values, field).is_some()
     }
 
     /// Pairs of a value that clients see and a different value that has lost against it.
-    pub fn conflicts(&self) -> impl Iterator<Item = (&Leaf, &Leaf)> {
-        let hidden = self.values.iter().filter(|leaf| !leaf.is_shown && *leaf.path != *EXISTS);
+    pub fn conflicts(&self) -> impl Iterator<Item = (&Field, &Field)> {
+        let hidden = self.values.iter().filter(|field| !field.is_shown && *field.path != *EXISTS);
         let pairs = hidden.map(|loser| (self.winner_over(loser), loser));
         pairs.filter(|(winner, loser)| (&winner.path, &winner.value) != (&loser.path, &loser.value))
     }
@@ -97,25 +97,28 @@ impl Section {
     pub fn write(&mut self, writes: &[Write], stamp: Stamp, dot: Dot, seq: u64) {
         let (replaced, mut places) = (self.replaced_by(writes), 0..);
         let is_replaced =
-            |_: &mut Leaf| places.next().is_some_and(|it| replaced.binary_search(&it).is_ok());
-        let gone: Vec<Leaf> = self.values.extract_if(.., is_replaced).collect();
+            |_: &mut Field| places.next().is_some_and(|it| replaced.binary_search(&it).is_ok());
+        let gone: Vec<Field> = self.values.extract_if(.., is_replaced).collect();
         let puts = writes.iter().filter(|(_, value)| value.is_some());
         let count = puts.clone().count();
         self.values.reserve_exact(count);
         self.values.extend(
-            puts.map(|(path, value)| Leaf { seq, ..Leaf::new(path, stamp, dot, value.as_deref()) }),
+            puts.map(|(path, value)| Field {
+                seq,
+                ..Field::new(path, stamp, dot, value.as_deref())
+            }),
         );
         self.values.sort_by(|a, b| a.identity().cmp(&b.identity()));
         if count > 0 {
             let writer = WriterId { node: stamp.node, start: dot.start };
             self.seen.join([SeenWriter::new(writer, dot.count)], seq);
         }
-        if gone.iter().any(|leaf| at(&self.values, &leaf.path).is_empty()) {
+        if gone.iter().any(|field| at(&self.values, &field.path).is_empty()) {
             self.whole_seq = seq;
         }
         self.choose_shown();
         self.take_registers(
-            gone.iter().filter(|leaf| leaf.is_register()).map(Leaf::tombstone).collect(),
+            gone.iter().filter(|field| field.is_register()).map(Field::tombstone).collect(),
             seq,
         );
     }
@@ -140,24 +143,24 @@ impl Section {
         is_sent: impl Fn(&str) -> bool,
         seq: u64,
     ) -> bool {
-        let mut leaves = Vec::with_capacity(self.values.len());
+        let mut fields = Vec::with_capacity(self.values.len());
         for mine in &self.values {
             let is_seen = seen.covers(mine) || is_active(Mutation::UnseenValuesGo);
             match find(&theirs.values, mine) {
-                Some(copy) => leaves.push(mine.or_corrected(copy).clone()),
+                Some(copy) => fields.push(mine.or_corrected(copy).clone()),
                 None if is_seen && is_sent(&mine.path) => {}
-                None => leaves.push(mine.clone()),
+                None => fields.push(mine.clone()),
             }
         }
         let is_unseen =
-            |leaf: &Leaf| !self.seen.covers(leaf) || is_active(Mutation::SeenValuesReturn);
-        leaves.extend(theirs.values.iter().filter(|it| !self.holds(it) && is_unseen(it)).cloned());
-        leaves.extend(self.tombstones.iter().chain(&theirs.tombstones).cloned());
+            |field: &Field| !self.seen.covers(field) || is_active(Mutation::SeenValuesReturn);
+        fields.extend(theirs.values.iter().filter(|it| !self.holds(it) && is_unseen(it)).cloned());
+        fields.extend(self.tombstones.iter().chain(&theirs.tombstones).cloned());
         // A faulty peer may leave its own values out of what it has seen.
-        let held = theirs.values.iter().filter(|leaf| !leaf.is_register() && !seen.covers(leaf));
-        let held = held.map(|leaf| SeenWriter::new(leaf.writer(), leaf.dot.count));
+        let held = theirs.values.iter().filter(|field| !field.is_register() && !seen.covers(field));
+        let held = held.map(|field| SeenWriter::new(field.writer(), field.dot.count));
         let seen = self.seen.entries().iter().chain(seen.entries()).copied().chain(held);
-        self.advance_to(Self::new(leaves, seen).with_registers_applied(), seq)
+        self.advance_to(Self::new(fields, seen).with_registers_applied(), seq)
     }
 
     /// Takes a later state of this section, and gives `seq` to what has changed. `true` when there is any.
@@ -167,15 +170,15 @@ impl Section {
             [(&self.values, &mut next.values), (&self.tombstones, &mut next.tombstones)]
         {
             changed |= before.len() != after.len();
-            for leaf in after {
-                let same = find(before, leaf)
-                    .filter(|it| it.stamp == leaf.stamp && it.value == leaf.value);
-                leaf.seq = same.map_or(seq, |same| same.seq);
+            for field in after {
+                let same = find(before, field)
+                    .filter(|it| it.stamp == field.stamp && it.value == field.value);
+                field.seq = same.map_or(seq, |same| same.seq);
                 changed |= same.is_none();
             }
         }
         let is_written = |path| next.values[at(&next.values, path)].iter().any(|it| it.seq == seq);
-        if self.values.iter().any(|leaf| !next.holds(leaf) && !is_written(&leaf.path)) {
+        if self.values.iter().any(|field| !next.holds(field) && !is_written(&field.path)) {
             self.whole_seq = seq;
         }
         next.values.shrink_to_fit();
@@ -186,26 +189,26 @@ impl Section {
     /// Whether both have the same contents, whatever their sequence numbers.
     pub fn is_same(&self, other: &Self) -> bool {
         let entry = |entry: &SeenWriter| SeenWriter { seq: 0, ..*entry };
-        self.iter().map(Leaf::contents).eq(other.iter().map(Leaf::contents))
+        self.iter().map(Field::contents).eq(other.iter().map(Field::contents))
             && self.seen.entries().iter().map(entry).eq(other.seen.entries().iter().map(entry))
     }
 
     /// Changes stamps without changing their order. `true` when there are any.
     pub fn restamp(&mut self, seq: u64, change: impl Fn(&mut Stamp)) -> bool {
-        let mut leaves: Vec<Leaf> = self.iter().cloned().collect();
-        leaves.iter_mut().for_each(|leaf| change(&mut leaf.stamp));
-        let seen = self.seen_after_correction(&mut leaves);
-        self.advance_to(Self::new(leaves, seen), seq)
+        let mut fields: Vec<Field> = self.iter().cloned().collect();
+        fields.iter_mut().for_each(|field| change(&mut field.stamp));
+        let seen = self.seen_after_correction(&mut fields);
+        self.advance_to(Self::new(fields, seen), seq)
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let leaves = self.iter().map(|leaf| size_of::<Leaf>() + leaf.text_bytes());
-        leaves.sum::<usize>() + size_of_val(self.seen.entries())
+        let fields = self.iter().map(|field| size_of::<Field>() + field.text_bytes());
+        fields.sum::<usize>() + size_of_val(self.seen.entries())
     }
 
     /// A value shows unless a value at, above or below its path has a higher stamp.
     fn choose_shown(&mut self) {
-        self.values.iter_mut().for_each(|leaf| leaf.is_shown = *leaf.path != *EXISTS);
+        self.values.iter_mut().for_each(|field| field.is_shown = *field.path != *EXISTS);
         if !self.values.windows(2).any(|pair| pair[1].path.starts_with(&*pair[0].path)) {
             return;
         }
@@ -217,24 +220,24 @@ impl Section {
             tops.resize(places.end, places.max_by_key(|it| values[*it].rank()).unwrap_or(0));
         }
         let mut is_hidden = vec![false; values.len()];
-        for (place, leaf) in values.iter().enumerate() {
+        for (place, field) in values.iter().enumerate() {
             is_hidden[place] |= tops[place] != place;
-            for above in ancestors(&leaf.path).filter_map(|path| at(values, path).next()) {
+            for above in ancestors(&field.path).filter_map(|path| at(values, path).next()) {
                 is_hidden[std::cmp::min_by_key(tops[above], place, |it| values[*it].rank())] = true;
             }
         }
-        self.values.iter_mut().zip(is_hidden).for_each(|(leaf, hidden)| leaf.is_shown &= !hidden);
+        self.values.iter_mut().zip(is_hidden).for_each(|(field, hidden)| field.is_shown &= !hidden);
     }
 
-    fn winner_over<'a>(&'a self, mut leaf: &'a Leaf) -> &'a Leaf {
-        while !leaf.is_shown {
-            let rivals = overlapping(&self.values, &leaf.path).map(|place| &self.values[place]);
-            leaf = rivals.max_by_key(|it| it.rank()).expect("a hidden value has a higher rival");
+    fn winner_over<'a>(&'a self, mut field: &'a Field) -> &'a Field {
+        while !field.is_shown {
+            let rivals = overlapping(&self.values, &field.path).map(|place| &self.values[place]);
+            field = rivals.max_by_key(|it| it.rank()).expect("a hidden value has a higher rival");
         }
-        leaf
+        field
     }
 }
 
-fn find<'a>(sorted: &'a [Leaf], leaf: &Leaf) -> Option<&'a Leaf> {
-    sorted.binary_search_by(|it| it.identity().cmp(&leaf.identity())).ok().map(|at| &sorted[at])
+fn find<'a>(sorted: &'a [Field], field: &Field) -> Option<&'a Field> {
+    sorted.binary_search_by(|it| it.identity().cmp(&field.identity())).ok().map(|at| &sorted[at])
 }

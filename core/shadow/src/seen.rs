@@ -2,7 +2,7 @@
 //!
 //! A value that is seen and not held was replaced or removed, so a removed key needs no tombstone.
 
-use crate::leaves::Leaf;
+use crate::fields::Field;
 
 /// Starts of one node that a section tells apart; earlier starts share one entry. Lower: a restored disk that starts this often
 /// without a link, and writes each time, erases writes that the backup lacked; higher: a row grows by some 27 bytes for each.
@@ -99,8 +99,8 @@ impl Seen {
         self.0.binary_search_by_key(&(writer.node, Some(writer.start)), SeenWriter::key).ok()
     }
 
-    pub fn covers(&self, leaf: &Leaf) -> bool {
-        self.covers_count(leaf.writer(), leaf.dot.count)
+    pub fn covers(&self, field: &Field) -> bool {
+        self.covers_count(field.writer(), field.dot.count)
     }
 
     pub fn covers_count(&self, writer: WriterId, count: u64) -> bool {

@@ -6,15 +6,15 @@ use crate::desired::WriteContext;
 use crate::document::Shadow;
 use crate::event::Event;
 use crate::fetch::Waiting;
+use crate::fields::SEPARATOR;
 use crate::forward::Request;
 use crate::home::Home;
-use crate::hub::{Hub, Output};
 use crate::key::{RequestKind, ShadowKey};
-use crate::leaves::SEPARATOR;
 use crate::mutations::{Mutation, is_active};
 use crate::notify::ChangeOrigin;
 use crate::policy::Policy;
 use crate::request::{Reject, Update, parse_bare, parse_update, token_of};
+use crate::service::{Output, ShadowService};
 use crate::stamp::Stamp;
 use crate::sync::ForwardedKind;
 use crate::version::Class;
@@ -34,7 +34,7 @@ pub(crate) enum Standing {
 /// The accepted document, or the rejection with the client token.
 type Outcome = Result<Vec<u8>, (Reject, Option<String>)>;
 
-impl Hub {
+impl ShadowService {
     /// Handles a client's request. The answer is published on the matching AWS topic, and returned as [`Output::Reply`]
     /// with this `id`. `client` is recorded in the history.
     pub fn handle_request(
@@ -56,7 +56,7 @@ impl Hub {
     }
 
     /// Answers a `get` while the store takes no write. The answer has the stored shadow, so it need not wait for the disk like the
-    /// outputs of [`Hub::handle_request`].
+    /// outputs of [`ShadowService::handle_request`].
     pub fn get_stored(&self, key: &ShadowKey, payload: &[u8], id: u64, now: Now) -> [Output; 2] {
         let payload = crate::json::without_bom(payload);
         let outcome = parse_bare(payload, &self.config.limits).and_then(|(token, _)| {

@@ -1,11 +1,11 @@
-//! The hub: all shadows of one node, and their exchange with peers.
+//! The service: all shadows of one node, and their exchange with peers.
 //!
 //! ```text
 //!  requests ──▶ serve ───┐                         ┌─▶ Commit: rows, then answers, messages, frames
 //!  frames ────▶ exchange ┼─▶ shadows, feed, rows ──┤
 //!  ticks ─────▶ expire ──┘                         └─▶ Now: outputs that reveal no state
 //! ```
-//! No state leaves the hub before it is on disk: answers, messages and frames follow the rows they depend on. So a
+//! No state leaves the service before it is on disk: answers, messages and frames follow the rows they depend on. So a
 //! crash loses only changes that nobody has seen, and a node can continue with its own numbers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,7 +18,7 @@ use crate::document::Shadow;
 use crate::event::Event;
 use crate::feed_numbers::Feed;
 use crate::fetch::Fetch;
-pub use crate::figures::HubStats;
+pub use crate::figures::ShadowStats;
 use crate::first_sync::{FirstSync, ROW_FIRST_SYNC};
 use crate::foreign::Foreign;
 use crate::history::History;
@@ -55,7 +55,7 @@ pub struct Limits {
     /// incomplete at the members; higher: a stolen leaf takes more of [`Limits::shadows_max`].
     pub leaf_shadows_max: usize,
     /// Idle shadows in memory besides the index; those without a durable row are not limited. Only with
-    /// [`Hub::read_rows_from`]. Lower: busy shadows are read from disk repeatedly; higher: some two kilobytes each,
+    /// [`ShadowService::read_rows_from`]. Lower: busy shadows are read from disk repeatedly; higher: some two kilobytes each,
     /// 40 for a large one.
     pub hot_shadows_max: usize,
     /// Memory of those idle shadows. The history may take as much again.
@@ -117,7 +117,7 @@ pub struct Rules {
 }
 
 #[derive(Debug, Clone)]
-pub struct HubConfig {
+pub struct ShadowConfig {
     pub node: NodeId,
     pub node_name: String,
     pub limits: Limits,
@@ -132,7 +132,7 @@ pub enum Effect {
     /// Write the rows in one batch (`None` deletes), and release `then` when that batch and all earlier ones are
     /// durable. Without rows, only the earlier ones must be durable.
     Commit {
-        /// Number of the commit, for [`Hub::synced`] when it is durable.
+        /// Number of the commit, for [`ShadowService::synced`] when it is durable.
         number: u64,
         /// Rows of the shadow space.
         rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -158,7 +158,7 @@ pub enum Output {
         peer: NodeId,
         frame: Vec<u8>,
     },
-    /// The result of [`Hub::handle_request`].
+    /// The result of [`ShadowService::handle_request`].
     Reply {
         id: u64,
         status: u16,
@@ -168,7 +168,7 @@ pub enum Output {
     Event(Event),
 }
 
-/// The hub is unchanged.
+/// The service is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[error("row {key:?} of the shadow space cannot be read: {cause}; it was skipped")]
 pub struct LoadError {
@@ -178,7 +178,7 @@ pub struct LoadError {
     pub cause: WireError,
 }
 
-/// The hub is unchanged; quarantine the peer.
+/// The service is unchanged; quarantine the peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     #[error("a frame of peer {peer} cannot be read: {cause}; nothing of it was used")]
@@ -200,8 +200,8 @@ pub enum PeerError {
 }
 
 #[derive(Debug)]
-pub struct Hub {
-    pub(crate) config: HubConfig,
+pub struct ShadowService {
+    pub(crate) config: ShadowConfig,
     pub(crate) clock: HlcClock,
     pub(crate) writing: Writing,
     pub(crate) incarnation: u64,
@@ -239,7 +239,7 @@ pub struct Hub {
     pub(crate) sweep_at_ms: Option<u64>,
     /// No search for the oldest deleted shadows begins before this time.
     pub(crate) next_forgetting_ms: u64,
-    pub(crate) stats: HubStats,
+    pub(crate) stats: ShadowStats,
     pub(crate) idle_exchanges: IdleExchanges,
     pub(crate) history: History,
     dirty: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
@@ -263,12 +263,12 @@ pub(crate) const ROW_HISTORY: u8 = b'h';
 pub(crate) const ROW_FORGOTTEN: u8 = b'f';
 const ROW_OWN: &[u8] = b"own";
 
-impl Hub {
+impl ShadowService {
     /// `incarnation` is random for each start; `hlc_floor` is the highest saved stamp (loaded rows
     /// raise it).
-    pub fn new(config: HubConfig, incarnation: u64, hlc_floor: Hlc) -> Self {
+    pub fn new(config: ShadowConfig, incarnation: u64, hlc_floor: Hlc) -> Self {
         let slots = BTreeMap::from([(config.node, (config.node.0 % u64::from(SLOTS)) as u8)]);
-        let mut hub = Self {
+        let mut service = Self {
             clock: HlcClock::new(hlc_floor),
             writing: Writing::default(),
             incarnation,
@@ -296,7 +296,7 @@ impl Hub {
             sweep_after: None,
             sweep_at_ms: None,
             next_forgetting_ms: 0,
-            stats: HubStats::default(),
+            stats: ShadowStats::default(),
             idle_exchanges: IdleExchanges::default(),
             history: History::default(),
             dirty: BTreeMap::new(),
@@ -308,12 +308,12 @@ impl Hub {
             commits: 0,
             config,
         };
-        hub.save_own();
-        hub
+        service.save_own();
+        service
     }
 
     /// Keeps only an index and the recently used shadows in memory, and reads others on use. Call this before rows
-    /// are loaded. The driver reports durable commits with [`Hub::synced`].
+    /// are loaded. The driver reports durable commits with [`ShadowService::synced`].
     pub fn read_rows_from(&mut self, rows: Box<dyn ShadowRows>) {
         let Limits { hot_shadows_max, cache_bytes, .. } = self.config.limits;
         self.shadows.read_from(rows, hot_shadows_max, cache_bytes);
@@ -329,7 +329,7 @@ impl Hub {
         self.shadows.evict_idle();
     }
 
-    /// Loads a row of the store, before any other use of the hub.
+    /// Loads a row of the store, before any other use of the service.
     pub fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         self.try_load(key, value)
             .map_err(|cause| LoadError { key: String::from_utf8_lossy(key).into_owned(), cause })
@@ -439,12 +439,12 @@ impl Hub {
         self.effects.pop_front()
     }
 
-    /// The highest stamp generated or observed. Save it for [`Hub::new`].
+    /// The highest stamp generated or observed. Save it for [`ShadowService::new`].
     pub fn hlc_floor(&self) -> Hlc {
         self.clock.floor()
     }
 
-    /// A digest that is equal on two hubs exactly when all visible states, versions and automerge heads are.
+    /// A digest that is equal on two services exactly when all visible states, versions and automerge heads are.
     pub fn fingerprint(&self) -> [u8; 32] {
         let mut hash = Sha256::new();
         for (key, facts) in self.shadows.iter() {
@@ -454,8 +454,8 @@ impl Hub {
         hash.finalize().into()
     }
 
-    pub fn stats(&self) -> HubStats {
-        HubStats {
+    pub fn stats(&self) -> ShadowStats {
+        ShadowStats {
             shadows: self.shadows.existing(),
             records: self.shadows.len(),
             hot: self.shadows.hot(),

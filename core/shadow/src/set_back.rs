@@ -8,11 +8,11 @@ use outpost_model::{Hlc, NodeId, Now, SetBack};
 
 use crate::document::Shadow;
 use crate::event::Event;
-use crate::hub::{Hub, Output};
 use crate::key::ShadowKey;
+use crate::service::{Output, ShadowService};
 use crate::stamp::Stamp;
 
-impl Hub {
+impl ShadowService {
     /// Sets a peer's time at the start of a link, in milliseconds since 1970; 0 when it has none. Without agreement
     /// of the clocks no shadows are exchanged on this link. A quarantine for a wrong clock ends when they agree.
     pub fn peer_clock(&mut self, peer: NodeId, ms: u64, now: Now) {

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_it_costs_follows_the_difference() {
+    fn the_size_of_a_sketch_follows_the_difference() {
         let total: usize = (0..20).map(|seed| check(2_000, 100, 100, 50 + seed)).sum();
         let each = total as f64 / (20.0 * 200.0);
         assert!(each < 2.0, "{each} symbols for each member that differs, the last run included");

@@ -1,4 +1,4 @@
-//! Frames between two hubs, and their encoding.
+//! Frames between two services, and their encoding.
 //!
 //! ```text
 //!  Hello ──▶  identity, slots of version numbers, position in the receiver's feed
@@ -9,7 +9,7 @@
 //!  Forward ▶  a request for the shadow's home node                                  ◀── Answer
 //!  CatchUp ▶  request for a sign when nothing is left to send                       ◀── CaughtUp
 //! ```
-//! Frames between two hubs arrive in order, but any number may be lost when a link breaks, and frames from before the
+//! Frames between two services arrive in order, but any number may be lost when a link breaks, and frames from before the
 //! break may arrive after it. So ranges of the feed and of symbols include their start, and those that do not
 //! continue the known part are ignored.
 

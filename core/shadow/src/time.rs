@@ -1,13 +1,13 @@
-//! The time of the hub: stamps, ages, and the saved time.
+//! The time of the service: stamps, ages, and the saved time.
 //!
 //! Ages decide when a deleted shadow is forgotten, so they follow the disciplined time and not the wall clock. Rows
-//! contain the stamps of their writes. Between writes the hub saves the time in a row of its own, so that a start
+//! contain the stamps of their writes. Between writes the service saves the time in a row of its own, so that a start
 //! without a clock does not begin earlier.
 
 use outpost_model::{Hlc, HlcClock, Now};
 
-use crate::hub::Hub;
 use crate::mutations::{Mutation, is_active};
+use crate::service::ShadowService;
 
 /// Interval at which the time is saved without other writes. Higher: a node that starts without a clock assumes an
 /// earlier time until a peer corrects it; lower: needless wear of flash.
@@ -16,7 +16,7 @@ const KEEP_TIME_MS: u64 = 600_000;
 /// Unused bits of a start's random number: the first stamp is up to 64 ms after the last one.
 const UNUSED_STAMP_BITS: u32 = 42;
 
-impl Hub {
+impl ShadowService {
     /// Disciplined time in milliseconds since 1970.
     pub fn time_ms(&self, now: Now) -> u64 {
         if is_active(Mutation::AgesFollowWallClock) {

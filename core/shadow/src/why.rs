@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::history::{Entry, aws_name, cut, node_of};
-use crate::hub::Hub;
 use crate::key::ShadowKey;
 use crate::section::Section;
+use crate::service::ShadowService;
 
 /// A value and its origin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Default)]
@@ -38,16 +38,16 @@ pub struct Rival {
     pub node: String,
 }
 
-impl Hub {
+impl ShadowService {
     /// The values at and below a path (empty: all), and the removals there that the history still has. When the limit cuts the
     /// list, the values with a conflict stay.
     pub fn why(&self, key: &ShadowKey, path: &[String], limit: usize) -> Vec<Reason> {
         let Some(shadow) = self.shadows.get(key) else { return Vec::new() };
         let mut reasons: BTreeMap<Vec<String>, Reason> = BTreeMap::new();
-        for leaf in shadow.sections().into_iter().flat_map(Section::live) {
-            let reason = reasons.entry(aws_name(&leaf.path)).or_default();
-            reason.value = leaf.value.as_deref().map(cut);
-            (reason.written_ms, reason.node) = (leaf.stamp.hlc.ms(), node_of(leaf.stamp));
+        for field in shadow.sections().into_iter().flat_map(Section::live) {
+            let reason = reasons.entry(aws_name(&field.path)).or_default();
+            reason.value = field.value.as_deref().map(cut);
+            (reason.written_ms, reason.node) = (field.stamp.hlc.ms(), node_of(field.stamp));
         }
         for (winner, loser) in shadow.sections().into_iter().flat_map(Section::conflicts) {
             reasons.entry(aws_name(&winner.path)).or_default().rivals.push(Rival {

@@ -9,7 +9,7 @@ use crate::key::ShadowKey;
 use crate::stamp::Stamp;
 
 /// Memory available to a reader besides [`MEMORY_PER_BYTE`] for each byte of input. Lower: a valid shadow of many
-/// small leaves is rejected; higher: a hostile frame costs more.
+/// small fields is rejected; higher: a hostile frame costs more.
 pub const MEMORY_BASE: usize = 4 << 20;
 pub const MEMORY_PER_BYTE: usize = 4;
 

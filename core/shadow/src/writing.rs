@@ -7,9 +7,9 @@ use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, Now};
 use sha2::{Digest, Sha256};
 
-use crate::hub::Hub;
 use crate::mutations::{Mutation, is_active};
 use crate::seen::WriterId;
+use crate::service::ShadowService;
 
 #[derive(Debug, Default)]
 pub(crate) struct Writing {
@@ -25,7 +25,7 @@ impl Writing {
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// Call this after the write has got its stamp.
     pub(crate) fn writer(&mut self, now: Now) -> WriterId {
         if is_active(Mutation::WriterIsTheNode) {

@@ -388,7 +388,7 @@ fn a_deleted_shadow_is_remembered_for_48_hours_and_then_begins_anew() {
 }
 
 #[test]
-fn what_was_deleted_48_hours_ago_is_still_known_while_a_peer_has_not_heard_of_it() {
+fn a_deletion_is_kept_beyond_48_hours_while_a_peer_lacks_it() {
     let (mut net, key) = (Net::meshed(2, &Limits::default()), ShadowKey::classic("lamp"));
     net.update(0, &key, &json!({"state": {"reported": {"a": 1}}}));
     net.settle();

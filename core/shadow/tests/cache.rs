@@ -15,7 +15,7 @@ fn limits(hot_shadows_max: usize) -> Limits {
     Limits { hot_shadows_max, ..Limits::default() }
 }
 
-/// One hub with this many durable shadows.
+/// One service with this many durable shadows.
 fn hub_of(count: usize, limits: &Limits) -> Net {
     let mut net = Net::new(1, limits);
     for n in 0..count {
@@ -27,22 +27,22 @@ fn hub_of(count: usize, limits: &Limits) -> Net {
 }
 
 fn hot(net: &Net) -> usize {
-    net.nodes[0].hub.stats().hot
+    net.nodes[0].service.stats().hot
 }
 
 fn reads(net: &Net) -> u64 {
-    net.nodes[0].hub.stats().reads
+    net.nodes[0].service.stats().reads
 }
 
 #[test]
 fn only_what_is_durable_leaves_memory() {
     let mut net = hub_of(1, &limits(8));
     net.update(0, &device(0), &json!({"state": {"desired": {"level": 7}}}));
-    net.nodes[0].hub.evict_idle();
+    net.nodes[0].service.evict_idle();
     assert_eq!((hot(&net), reads(&net)), (1, 0), "its last write is not on disk");
     assert_eq!(net.state(0, &device(0)).0["desired"]["level"], 7);
     while net.sync_one(0) {}
-    net.nodes[0].hub.evict_idle();
+    net.nodes[0].service.evict_idle();
     assert_eq!(hot(&net), 0);
     assert_eq!(net.state(0, &device(0)).0["desired"]["level"], 7, "read again");
     assert!(reads(&net) > 0);
@@ -83,16 +83,16 @@ fn those_used_last_stay_and_the_others_are_served_all_the_same() {
 #[test]
 fn a_start_reads_no_shadow_and_lists_them_all() {
     let mut net = hub_of(100, &limits(16));
-    let before = net.nodes[0].hub.fingerprint();
+    let before = net.nodes[0].service.fingerprint();
     net.crash(0);
-    let hub = &net.nodes[0].hub;
-    assert_eq!(hub.fingerprint(), before);
-    let first = hub.list("device-", None, 60);
-    let rest = hub.list("device-", first.last(), 60);
+    let service = &net.nodes[0].service;
+    assert_eq!(service.fingerprint(), before);
+    let first = service.list("device-", None, 60);
+    let rest = service.list("device-", first.last(), 60);
     assert_eq!((first.len(), rest.len()), (60, 40), "all, in pages");
-    assert_eq!(hub.version_and_home(&device(3)).map(|known| known.0), Some(1));
-    assert_eq!(hub.home(&device(3)).map(|home| home.node), Some(net.nodes[0].id));
-    let stats = hub.stats();
+    assert_eq!(service.version_and_home(&device(3)).map(|known| known.0), Some(1));
+    assert_eq!(service.home(&device(3)).map(|home| home.node), Some(net.nodes[0].id));
+    let stats = service.stats();
     assert_eq!((stats.hot, stats.reads, stats.shadows, stats.records), (0, 0, 100, 100));
 }
 
@@ -117,7 +117,7 @@ fn strangers_find_out_what_differs_without_reading_what_does_not() {
     net.assert_equal("after the sketch");
     assert_eq!(net.state(1, &device(3)).0["desired"]["level"], 1000);
     for node in 0..2 {
-        let reads = net.nodes[node].hub.stats().reads;
+        let reads = net.nodes[node].service.stats().reads;
         assert!(reads < 20, "node {node} read {reads} of 200 shadows, one differed");
     }
 }
@@ -134,7 +134,7 @@ fn a_new_node_is_sent_all_that_wait_on_disk_and_few_are_in_memory_meanwhile() {
     net.settle();
     net.assert_equal("after the exchange");
     assert_eq!(net.state(1, &device(299)).0["desired"]["level"], 299);
-    assert!(hot(&net) <= 16 && net.nodes[1].hub.stats().hot <= 16);
+    assert!(hot(&net) <= 16 && net.nodes[1].service.stats().hot <= 16);
 }
 
 #[test]
@@ -146,25 +146,25 @@ fn deleted_shadows_on_disk_go_when_their_time_is_over() {
     net.crash(0);
     net.tick(0);
     net.settle();
-    assert_eq!(net.nodes[0].hub.stats().records, 3, "its version is remembered");
+    assert_eq!(net.nodes[0].service.stats().records, 3, "its version is remembered");
     assert_eq!(reads(&net), 1, "only the deleted one is read");
     net.now_ms += Limits::default().deleted_keep_ms + 1;
     net.tick(0);
     net.settle();
-    assert_eq!(net.nodes[0].hub.stats().records, 2);
+    assert_eq!(net.nodes[0].service.stats().records, 2);
 }
 
 #[test]
 fn rows_of_older_nodes_are_read() {
     let mut net = hub_of(5, &limits(2));
-    let before = net.nodes[0].hub.fingerprint();
+    let before = net.nodes[0].service.fingerprint();
     for (key, row) in net.nodes[0].disk.rows().iter_mut() {
         if key[0] == b's' {
             row.drain(..FACTS_BYTES);
         }
     }
     net.crash(0);
-    assert_eq!(net.nodes[0].hub.fingerprint(), before);
+    assert_eq!(net.nodes[0].service.fingerprint(), before);
     net.update(0, &device(4), &json!({"state": {"desired": {"level": 1}}}));
     net.settle();
     assert_eq!(net.state(0, &device(4)).1, 2);
@@ -199,12 +199,12 @@ fn large_shadows_and_their_history_stay_within_their_memory() {
         net.update(0, &device(n), &json!({"state": {"reported": keys}}));
         net.settle();
         let now = net.now(0);
-        net.nodes[0].hub.handle_tick(now);
-        let stats = net.nodes[0].hub.stats();
+        net.nodes[0].service.handle_tick(now);
+        let stats = net.nodes[0].service.stats();
         assert!(stats.bytes < 2 * BYTES + 100_000, "{n}: {stats:?}");
     }
     assert!((2..4).contains(&hot(&net)), "{} shadows of some 58 KB", hot(&net));
-    let history = |n| net.nodes[0].hub.history(&device(n), 1).len();
+    let history = |n| net.nodes[0].service.history(&device(n), 1).len();
     assert_eq!([history(0), history(99)], [0, 1]);
     assert_eq!(net.state(0, &device(0)).0["reported"]["k499"], 499);
 }

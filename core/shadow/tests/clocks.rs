@@ -1,4 +1,4 @@
-//! Clocks that are wrong at boot and are corrected while the hubs run.
+//! Clocks that are wrong at boot and are corrected while the services run.
 
 use crate::support::Net;
 use outpost_model::time::TooFarAhead;
@@ -13,7 +13,7 @@ fn link(net: &mut Net, a: usize, b: usize) {
     net.connect(a, b);
     for (from, to) in [(a, b), (b, a)] {
         let (ms, now, peer) = (net.now(from).wall_ms, net.now(to), net.nodes[from].id);
-        net.nodes[to].hub.peer_clock(peer, ms, now);
+        net.nodes[to].service.peer_clock(peer, ms, now);
         net.drain(to);
     }
     net.settle();
@@ -22,7 +22,7 @@ fn link(net: &mut Net, a: usize, b: usize) {
 fn set_clock(net: &mut Net, node: usize, off_ms: i64) {
     net.nodes[node].skew_ms = off_ms;
     let now = net.now(node);
-    net.nodes[node].hub.handle_clock_set(now);
+    net.nodes[node].service.handle_clock_set(now);
     net.drain(node);
     net.settle();
 }
@@ -86,11 +86,11 @@ fn a_quarantine_for_stamps_from_the_future_ends_early_only_with_a_right_time() {
     let mut net = Net::new(2, &Limits::default());
     link(&mut net, 0, 1);
     let (now, peer) = (net.now(0), net.nodes[1].id);
-    let hub = &mut net.nodes[0].hub;
+    let service = &mut net.nodes[0].service;
     let cause = TooFarAhead { ahead_ms: 7_200_000, limit_ms: 60_000 };
-    hub.quarantine(peer, &PeerError::Clock { peer, cause }, now);
+    service.quarantine(peer, &PeerError::Clock { peer, cause }, now);
     for (ms, quarantined) in [(0, 1), (now.wall_ms + 7_200_000, 1), (now.wall_ms, 0)] {
-        hub.peer_clock(peer, ms, now);
-        assert_eq!(hub.quarantined(now).count(), quarantined, "the peer's time is {ms}");
+        service.peer_clock(peer, ms, now);
+        assert_eq!(service.quarantined(now).count(), quarantined, "the peer's time is {ms}");
     }
 }

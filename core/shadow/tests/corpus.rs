@@ -1,4 +1,4 @@
-//! Replays the corpus of the fuzz target `shadow_json`: the hub answers every request and does not panic.
+//! Replays the corpus of the fuzz target `shadow_json`: the service answers every request and does not panic.
 
 use std::path::Path;
 

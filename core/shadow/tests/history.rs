@@ -11,8 +11,8 @@ fn limits(all: usize, each: usize) -> Limits {
 fn write(net: &mut Net, node: usize, client: &str, key: &ShadowKey, body: &serde_json::Value) {
     let (now, body) = (net.now(node), body.to_string());
     let client = Some(client.to_owned());
-    let hub = &mut net.nodes[node].hub;
-    hub.handle_request(key.clone(), RequestKind::Update, body.as_bytes(), 1, client, now);
+    let service = &mut net.nodes[node].service;
+    service.handle_request(key.clone(), RequestKind::Update, body.as_bytes(), 1, client, now);
     net.drain(node);
     net.settle();
     net.now_ms += 1_000;
@@ -42,7 +42,7 @@ fn a_write_says_who_when_and_what_it_replaced_and_survives_a_crash() {
         if crashed {
             net.crash(0);
         }
-        let history = net.nodes[0].hub.history(&key, 10);
+        let history = net.nodes[0].service.history(&key, 10);
         let whats: Vec<What> = history.iter().map(|entry| entry.what).collect();
         assert_eq!(whats, [What::Deleted, What::Written, What::Written]);
         let second = &history[1];
@@ -68,10 +68,10 @@ fn a_client_of_another_node_is_known_where_it_asked() {
     let (mut net, key) = (Net::meshed(2, &limits(100, 10)), ShadowKey::classic("lamp"));
     write(&mut net, 0, "app", &key, &json!({"state": {"desired": {"a": 1}}}));
     write(&mut net, 1, "phone", &key, &json!({"state": {"desired": {"a": 2}}}));
-    let home = &net.nodes[0].hub.history(&key, 1)[0];
+    let home = &net.nodes[0].service.history(&key, 1)[0];
     assert_eq!((home.what, home.client.as_deref()), (What::Written, None));
     assert_eq!(home.from, Some(net.nodes[1].id.to_string()), "a client of that node");
-    let there = &net.nodes[1].hub.history(&key, 1)[0];
+    let there = &net.nodes[1].service.history(&key, 1)[0];
     assert_eq!((there.what, there.client.as_deref()), (What::Merged, Some("phone")));
     assert_eq!(there.changes[0].node, net.nodes[0].id.to_string(), "decided at home");
 }
@@ -87,7 +87,7 @@ fn both_sides_of_a_partition_know_of_the_conflict() {
     net.settle();
     net.assert_equal("after the heal");
 
-    let loser = net.nodes[0].hub.why(&key, &["desired".into(), "a".into()], 10).remove(0);
+    let loser = net.nodes[0].service.why(&key, &["desired".into(), "a".into()], 10).remove(0);
     assert_eq!((loser.value.as_deref(), loser.node), (Some("3"), net.nodes[1].id.to_string()));
     let merged = &loser.history[0];
     assert_eq!(merged.what, What::Merged);
@@ -96,7 +96,7 @@ fn both_sides_of_a_partition_know_of_the_conflict() {
     let other = merged.changes.iter().find(|c| c.path == ["desired", "b"]).expect("it changed");
     assert!(!other.conflict, "only one side wrote it: {other:?}");
 
-    let winner = net.nodes[1].hub.why(&key, &["desired".into(), "a".into()], 10).remove(0);
+    let winner = net.nodes[1].service.why(&key, &["desired".into(), "a".into()], 10).remove(0);
     let kept = winner.history.iter().find(|e| e.what == What::Kept).expect("it is told there too");
     let change = &kept.changes[0];
     assert_eq!((change.replaced.as_deref(), change.value.as_deref()), (Some("2"), Some("3")));
@@ -115,7 +115,8 @@ fn the_history_is_bounded_for_each_shadow_and_for_all_also_on_disk() {
         }
     }
     let rows = |net: &Net| net.nodes[0].disk.rows().keys().filter(|key| key[0] == b'h').count();
-    let count = |net: &Net, thing| net.nodes[0].hub.history(&ShadowKey::classic(thing), 100).len();
+    let count =
+        |net: &Net, thing| net.nodes[0].service.history(&ShadowKey::classic(thing), 100).len();
     let all: usize = ["a", "b", "c", "d", "e", "f"].iter().map(|thing| count(&net, thing)).sum();
     assert_eq!((all, rows(&net)), (20, 20));
     for round in 100..140 {
@@ -126,7 +127,7 @@ fn the_history_is_bounded_for_each_shadow_and_for_all_also_on_disk() {
     assert!(count(&net, "f") > 0, "a busy shadow does not crowd the others out");
     net.crash(0);
     assert_eq!((count(&net, "a"), rows(&net) <= 20), (5, true));
-    let newest = &net.nodes[0].hub.history(&ShadowKey::classic("a"), 1)[0];
+    let newest = &net.nodes[0].service.history(&ShadowKey::classic("a"), 1)[0];
     assert_eq!(newest.changes[0].value.as_deref(), Some("139"));
 }
 
@@ -143,7 +144,7 @@ fn a_limit_that_was_lowered_holds_for_what_is_on_disk() {
         net.tick(0);
         net.settle();
         let rows = net.nodes[0].disk.rows().keys().filter(|key| key[0] == b'h').count();
-        assert_eq!((net.nodes[0].hub.history(&key, 100).len(), rows), (left, left));
+        assert_eq!((net.nodes[0].service.history(&key, 100).len(), rows), (left, left));
     }
 }
 
@@ -151,9 +152,9 @@ fn a_limit_that_was_lowered_holds_for_what_is_on_disk() {
 fn without_room_nothing_is_remembered_and_nothing_written() {
     let (mut net, key) = (Net::new(1, &limits(0, 5)), ShadowKey::classic("lamp"));
     write(&mut net, 0, "app", &key, &json!({"state": {"desired": {"a": 1}}}));
-    assert!(net.nodes[0].hub.history(&key, 10).is_empty());
+    assert!(net.nodes[0].service.history(&key, 10).is_empty());
     assert!(!net.nodes[0].disk.rows().keys().any(|key| key[0] == b'h'));
-    let why = net.nodes[0].hub.why(&key, &[], 10);
+    let why = net.nodes[0].service.why(&key, &[], 10);
     assert_eq!((why.len(), why[0].value.as_deref()), (1, Some("1")), "the stamp still tells");
 }
 
@@ -164,7 +165,7 @@ fn a_conflict_is_the_same_at_every_node_until_its_key_is_written_again() {
         write(net, node, "app", &key, &json!({"state": {"desired": desired}}))
     };
     let why = |net: &Net, node: usize| {
-        net.nodes[node].hub.why(&key, &["desired".into(), "a".into()], 9).remove(0)
+        net.nodes[node].service.why(&key, &["desired".into(), "a".into()], 9).remove(0)
     };
     desire(&mut net, 0, json!({"a": 1}));
     (1..3).for_each(|node| net.cut(0, node));

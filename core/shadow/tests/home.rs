@@ -23,7 +23,7 @@ fn pair(rules: &Rules) -> Net {
 }
 
 fn home(net: &Net, node: usize) -> (usize, bool) {
-    let home = net.nodes[node].hub.home(&lamp()).expect("somebody is at home");
+    let home = net.nodes[node].service.home(&lamp()).expect("somebody is at home");
     let at = net.nodes.iter().position(|n| n.id == home.node).expect("one of the nodes");
     (at, home.sure)
 }
@@ -184,7 +184,7 @@ fn r13_the_numbers_of_many_shadows_are_given_up_a_part_at_a_time_and_of_none_too
     net.crash(0);
     let unsure = |net: &Net, n: usize| {
         net.nodes[0]
-            .hub
+            .service
             .home(&key(n))
             .is_some_and(|home| home.node == net.nodes[0].id && !home.sure)
     };
@@ -193,7 +193,7 @@ fn r13_the_numbers_of_many_shadows_are_given_up_a_part_at_a_time_and_of_none_too
     net.connect(0, 1);
     while given_up(&net) == 0 {
         assert!(net.deliver_one(1, 0) | net.sync_one(0) | net.sync_one(1) | net.deliver_one(0, 1));
-        let next = net.nodes[0].hub.next_tick_ms(net.now(0));
+        let next = net.nodes[0].service.next_tick_ms(net.now(0));
         if next.is_some_and(|at| at <= net.now_ms) {
             net.tick(0);
         }
@@ -255,11 +255,11 @@ fn strict_nodes_answer_500_apart_from_the_owner_and_never_409() {
 fn a_peer_whose_frame_was_refused_is_not_listened_to_for_a_while() {
     let mut net = pair(&Rules::default());
     let (now, peer) = (net.now(1), net.nodes[0].id);
-    let hub = &mut net.nodes[1].hub;
-    let error = hub.handle_peer_frame(peer, b"\x02\xff", now).expect_err("no frame");
-    hub.quarantine(peer, &error, now);
+    let service = &mut net.nodes[1].service;
+    let error = service.handle_peer_frame(peer, b"\x02\xff", now).expect_err("no frame");
+    service.quarantine(peer, &error, now);
     net.drain(1);
-    assert_eq!(net.nodes[1].hub.quarantined(now).count(), 1);
+    assert_eq!(net.nodes[1].service.quarantined(now).count(), 1);
     net.cut(0, 1); // the driver closes the link, and it is reopened
     net.connect(0, 1);
     net.update(0, &lamp(), &json!({"state": {"reported": {"on": true}}}));

@@ -1,11 +1,11 @@
-//! Invalid frames: valid ones with flipped, missing, repeated and spliced bytes. A hub accepts or rejects such a
+//! Invalid frames: valid ones with flipped, missing, repeated and spliced bytes. A service accepts or rejects such a
 //! frame and never panics; after a rejection it is unchanged.
 
 use crate::support;
 use crate::support::hostile::{damaged, honest_frames, victim};
 use crate::support::{Net, Rng};
 use outpost_model::Hlc;
-use outpost_shadow::{Hub, Limits, PeerError, RequestKind, ShadowKey};
+use outpost_shadow::{Limits, PeerError, RequestKind, ShadowKey, ShadowService};
 use serde_json::json;
 
 /// `full` cases with `OUTPOST_FULL_SWEEPS`, and otherwise a fifth of them.
@@ -23,19 +23,19 @@ fn damaged_frames_change_nothing_when_they_are_refused() {
     for round in 0..count {
         let frame = damaged(&frames, &mut rng);
         let (now, peer) = (net.now(0), net.nodes[1].id);
-        let before = net.nodes[0].hub.fingerprint();
-        let hub = &mut net.nodes[0].hub;
-        if hub.handle_peer_frame(peer, &frame, now).is_ok() {
+        let before = net.nodes[0].service.fingerprint();
+        let service = &mut net.nodes[0].service;
+        if service.handle_peer_frame(peer, &frame, now).is_ok() {
             taken += 1;
         } else {
             refused += 1;
             assert_eq!(
-                hub.fingerprint(),
+                service.fingerprint(),
                 before,
                 "frame {round} was refused and changed something"
             );
         }
-        while hub.poll_effect().is_some() {}
+        while service.poll_effect().is_some() {}
         if round % 1_000 == 999 {
             still_works(&mut net);
             net = victim();
@@ -62,9 +62,9 @@ fn a_stamp_from_the_far_future_is_refused_and_the_clock_stays() {
             continue;
         };
         let (now, peer) = (net.now(0), net.nodes[1].id);
-        let floor = net.nodes[0].hub.hlc_floor();
-        if let Err(error) = net.nodes[0].hub.handle_peer_frame(peer, &frame, now) {
-            assert_eq!(net.nodes[0].hub.hlc_floor(), floor);
+        let floor = net.nodes[0].service.hlc_floor();
+        if let Err(error) = net.nodes[0].service.handle_peer_frame(peer, &frame, now) {
+            assert_eq!(net.nodes[0].service.hlc_floor(), floor);
             refusal = Some(error);
         }
         net.drain(0);
@@ -79,14 +79,14 @@ fn a_peer_that_goes_on_sending_while_nobody_listens_is_not_shut_out_for_longer()
     let peer = net.nodes[1].id;
     let left_ms = |net: &Net| {
         let now = net.now(0);
-        let left = net.nodes[0].hub.quarantined(now).next();
+        let left = net.nodes[0].service.quarantined(now).next();
         left.map_or(0, |(_, quarantine)| quarantine.until_ms - now.mono_ms)
     };
     let rubbish = |net: &mut Net| {
         let now = net.now(0);
-        let hub = &mut net.nodes[0].hub;
-        if let Err(error) = hub.handle_peer_frame(peer, b"rubbish", now) {
-            hub.quarantine(peer, &error, now);
+        let service = &mut net.nodes[0].service;
+        if let Err(error) = service.handle_peer_frame(peer, b"rubbish", now) {
+            service.quarantine(peer, &error, now);
         }
         net.drain(0);
     };
@@ -103,7 +103,7 @@ fn a_peer_that_goes_on_sending_while_nobody_listens_is_not_shut_out_for_longer()
         rubbish(&mut net);
     }
     assert_eq!(left_ms(&net), 60_000);
-    let due = net.nodes[0].hub.next_tick_ms(net.now(0));
+    let due = net.nodes[0].service.next_tick_ms(net.now(0));
     assert_eq!(due, Some(net.now_ms + 60_000), "nothing is due before");
     net.now_ms += 60_000;
     net.tick(0);
@@ -120,13 +120,14 @@ fn damaged_rows_are_left_out_and_do_not_panic() {
     net.settle();
     let rows: Vec<(Vec<u8>, Vec<u8>)> = net.nodes[0].disk.rows().clone().into_iter().collect();
     for seed in 0..cases(20_000) {
-        let mut hub = Hub::new(support::config(0, &Limits::default()), 9, Hlc::default());
+        let mut service =
+            ShadowService::new(support::config(0, &Limits::default()), 9, Hlc::default());
         let (key, mut value) = rows[seed % rows.len()].clone();
         let at = (seed * 7919) % value.len().max(1);
         value[at] ^= 1 << (seed % 8);
-        if hub.load_row(&key, &value).is_ok() {
+        if service.load_row(&key, &value).is_ok() {
             // Whatever its state is now, it accepts writes.
-            hub.handle_request(
+            service.handle_request(
                 ShadowKey::classic("lamp"),
                 RequestKind::Update,
                 br#"{"state":{"desired":{"a":9}}}"#,
@@ -161,13 +162,13 @@ fn a_sketch_of_more_shadows_than_can_be_counted_is_no_sketch() {
         frame.extend([9, 9, 9, 9, 6]); // a hash of nothing, and three more than before
     }
     let (now, peer) = (net.now(0), net.nodes[1].id);
-    let taken = net.nodes[0].hub.handle_peer_frame(peer, &frame, now);
+    let taken = net.nodes[0].service.handle_peer_frame(peer, &frame, now);
     assert_eq!(taken, Ok(()), "it can only make this node ask");
     still_works(&mut net);
 }
 
 #[test]
-fn who_asks_for_ever_more_shadows_and_takes_none_is_refused() {
+fn a_peer_that_keeps_asking_for_shadows_and_takes_none_is_refused() {
     const KEYS: u64 = 10_000;
     let mut net = victim();
     net.settle();
@@ -181,8 +182,8 @@ fn who_asks_for_ever_more_shadows_and_takes_none_is_refused() {
             frame.extend(thing.as_bytes());
             frame.push(0);
         }
-        let result = net.nodes[0].hub.handle_peer_frame(peer, &frame, now);
-        while net.nodes[0].hub.poll_effect().is_some() {} // it acknowledges nothing
+        let result = net.nodes[0].service.handle_peer_frame(peer, &frame, now);
+        while net.nodes[0].service.poll_effect().is_some() {} // it acknowledges nothing
         result.err()
     });
     assert!(matches!(refused, Some(PeerError::Unsound { .. })), "{refused:?}");
@@ -207,7 +208,7 @@ fn still_works(net: &mut Net) {
     net.ask(0, &ShadowKey::classic("other"), RequestKind::Get, b"", Some(1));
     let now = net.now(0);
     let peer = net.nodes[1].id;
-    net.nodes[0].hub.peer_down(peer, now);
+    net.nodes[0].service.peer_down(peer, now);
     // The read has waited if the peer seemed to have a backlog.
     net.drain(0);
     while net.sync_one(0) {}

@@ -38,7 +38,7 @@ fn a_leaf_holds_its_things_and_keeps_other_things_to_itself() {
     assert_eq!(things(&net, B), ["b-1"]);
     assert_eq!([A, HUB].map(|node| reported(&net, node, "office")), [json!(4), json!(3)]);
     assert_eq!([A, HUB].map(|node| reported(&net, node, "b-1")), [json!(5), json!(2)]);
-    assert_eq!(net.nodes[HUB].hub.stats().outside_share, 0);
+    assert_eq!(net.nodes[HUB].service.stats().outside_share, 0);
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn versions_count_by_one_wherever_a_request_arrives() {
             let (_, status, answer) = net.nodes[node].replies.pop().unwrap();
             assert_eq!((status, &answer["version"]), (200, &json!(version)), "at node {node}");
         }
-        assert_eq!(net.nodes[MEMBER].hub.home(&lamp).unwrap().node, net.nodes[home].id);
+        assert_eq!(net.nodes[MEMBER].service.home(&lamp).unwrap().node, net.nodes[home].id);
     }
 }
 
@@ -71,7 +71,7 @@ fn the_last_frame_of_a_leaf_that_has_moved_or_is_removed_is_no_fault() {
         let frame = net.wire[&(A, HUB)][0].clone();
         let (leaf, hub, now) = (net.nodes[A].id, net.nodes[MEMBER].id, net.now(HUB));
         let moved = LeafShare { leaf, hub, share: Share::of_site("a").unwrap() };
-        let former = &mut net.nodes[HUB].hub;
+        let former = &mut net.nodes[HUB].service;
         former.set_leaves(has_moved.then_some(moved).as_slice(), now);
         assert!(former.handle_peer_frame(leaf, &frame, now).is_ok(), "{has_moved}");
         assert_eq!(former.stats().shadows, 0);
@@ -85,8 +85,8 @@ fn an_accepted_update_stays_when_its_thing_leaves_the_share_before_the_answer() 
     while net.sync_one(HUB) || net.deliver_one(HUB, A) || net.sync_one(A) {}
     let (leaf, hub, now) = (net.nodes[A].id, net.nodes[HUB].id, net.now(HUB));
     let share = Share::of_site("other").unwrap();
-    net.nodes[HUB].hub.set_leaves(&[LeafShare { leaf, hub, share }], now);
-    net.nodes[HUB].hub.peer_up(leaf, now);
+    net.nodes[HUB].service.set_leaves(&[LeafShare { leaf, hub, share }], now);
+    net.nodes[HUB].service.peer_up(leaf, now);
     net.drain(HUB);
     net.settle();
     assert_eq!(net.take_published(HUB, "update/accepted").len(), 1);
@@ -100,7 +100,7 @@ fn an_answer_after_a_change_of_the_share_does_not_complete_a_request_from_before
     net.cut(HUB, A);
     let (leaf, hub, now) = (net.nodes[A].id, net.nodes[HUB].id, net.now(HUB));
     let share = Share::new(Vec::new(), Vec::new(), vec!["a-*".into(), "more".into()]).unwrap();
-    net.nodes[HUB].hub.set_leaves(&[LeafShare { leaf, hub, share }], now);
+    net.nodes[HUB].service.set_leaves(&[LeafShare { leaf, hub, share }], now);
     net.connect(HUB, A);
     net.settle();
     net.update(HUB, &ShadowKey::classic("a-2"), &json!({"state": {"reported": {"n": 2}}}));
@@ -174,7 +174,7 @@ fn a_leaf_that_was_away_for_months_gets_its_deletes() {
     }
     net.update(MEMBER, &ShadowKey::classic("a-key"), &json!({"state": {"reported": {"n": null}}}));
     pass(&mut net, 3 * DAY_MS);
-    let office = net.nodes[HUB].hub.version_and_home(&ShadowKey::classic("office"));
+    let office = net.nodes[HUB].service.version_and_home(&ShadowKey::classic("office"));
     assert!(office.is_some(), "a node with peers and with room keeps the record");
     pass(&mut net, 100 * DAY_MS);
     relink(&mut net, A);
@@ -302,7 +302,7 @@ fn a_delete_at_a_leaf_removes_only_what_the_leaf_has_seen() {
     desire(&mut net, A, "third");
     // With a new id of its feed, the leaf sends the whole shadow.
     let now = net.now(A);
-    [1, 2].into_iter().for_each(|id| net.nodes[A].hub.set_store_id(id, now));
+    [1, 2].into_iter().for_each(|id| net.nodes[A].service.set_store_id(id, now));
     relink(&mut net, A);
     for node in [MEMBER, HUB, A] {
         assert_eq!(
@@ -323,9 +323,9 @@ fn the_sync_ends_when_a_leaf_brings_a_removed_key_to_another_hub() {
     pass(&mut net, 200_000);
     let (leaf, hub, now) = (net.nodes[A].id, net.nodes[MEMBER].id, net.now(A));
     let table = [LeafShare { leaf, hub, share: share(&["a-*"]) }];
-    net.nodes[A].hub.set_hub(Some((hub, &table[0].share)), now);
+    net.nodes[A].service.set_uplink(Some((hub, &table[0].share)), now);
     for member in [HUB, MEMBER] {
-        net.nodes[member].hub.set_leaves(&table, now);
+        net.nodes[member].service.set_leaves(&table, now);
         net.drain(member);
     }
     net.connect(MEMBER, A);
@@ -356,8 +356,8 @@ fn set_shares(net: &mut Net, of_a: &[&str], of_b: &[&str]) {
     for node in [HUB, MEMBER, A, B] {
         let now = net.now(node);
         match node.checked_sub(A) {
-            None => net.nodes[node].hub.set_leaves(&table, now),
-            Some(at) => net.nodes[node].hub.set_hub(Some((hub, &table[at].share)), now),
+            None => net.nodes[node].service.set_leaves(&table, now),
+            Some(at) => net.nodes[node].service.set_uplink(Some((hub, &table[at].share)), now),
         }
         net.drain(node);
         while net.sync_one(node) {}
@@ -396,7 +396,7 @@ fn reported(net: &Net, node: usize, thing: &str) -> Value {
 }
 
 fn things(net: &Net, node: usize) -> Vec<String> {
-    net.nodes[node].hub.list("", None, usize::MAX).into_iter().map(|key| key.thing).collect()
+    net.nodes[node].service.list("", None, usize::MAX).into_iter().map(|key| key.thing).collect()
 }
 
 fn is_on_disk(net: &Net, node: usize, text: &str) -> bool {

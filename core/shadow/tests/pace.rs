@@ -14,7 +14,7 @@ fn write(net: &mut Net, n: usize, value: usize) {
     net.update(0, &key(n), &json!({"state": {"reported": {"level": value}}}));
 }
 
-/// Two hubs; the second one has missed `count` shadows that compress badly.
+/// Two services; the second one has missed `count` shadows that compress badly.
 fn behind(count: usize) -> Net {
     let mut net = Net::meshed(2, &Limits::default());
     net.cut(0, 1);
@@ -32,11 +32,11 @@ fn behind(count: usize) -> Net {
 fn connect(net: &mut Net, quality: LinkQuality) {
     net.connect(0, 1);
     let (peer, now) = (net.nodes[1].id, net.now(0));
-    net.nodes[0].hub.handle_link_quality(peer, quality, now);
+    net.nodes[0].service.handle_link_quality(peer, quality, now);
 }
 
 fn due_ms(net: &Net) -> Option<u64> {
-    net.nodes[0].hub.next_tick_ms(net.now(0))
+    net.nodes[0].service.next_tick_ms(net.now(0))
 }
 
 fn bytes(net: &Net) -> usize {
@@ -53,9 +53,9 @@ fn a_backlog_over_a_far_link_is_spread_over_time() {
     net.settle();
     let at_once = bytes(&net);
     assert!(at_once < 400_000, "{at_once} bytes at once");
-    assert_eq!(net.nodes[0].hub.stats().pace_bytes_s, 2_800_000);
+    assert_eq!(net.nodes[0].service.stats().pace_bytes_s, 2_800_000);
     let begun_ms = net.now_ms;
-    while net.nodes[1].hub.stats().records < 6_000 {
+    while net.nodes[1].service.stats().records < 6_000 {
         let due = due_ms(&net).expect("a backlog waits");
         assert!(due > net.now_ms, "something is due, and time stands still");
         net.now_ms = due;
@@ -66,15 +66,15 @@ fn a_backlog_over_a_far_link_is_spread_over_time() {
     let (all, took_ms) = (bytes(&net) - at_once, net.now_ms - begun_ms);
     let per_s = all as u64 * 1_000 / took_ms;
     assert!((2_400_000..2_900_000).contains(&per_s), "{per_s} bytes a second for {all} bytes");
-    assert!(net.nodes[0].hub.stats().paced > 10);
+    assert!(net.nodes[0].service.stats().paced > 10);
 }
 
 #[test]
-fn what_is_written_now_waits_for_no_pace() {
+fn a_new_write_is_not_paced() {
     let mut net = behind(3_000);
     connect(&mut net, FAR);
     net.settle();
-    let waits = net.nodes[1].hub.stats().records;
+    let waits = net.nodes[1].service.stats().records;
     assert!(waits < 3_000, "the backlog waits");
     for n in 0..200 {
         write(&mut net, 10_000 + n, n);
@@ -82,8 +82,8 @@ fn what_is_written_now_waits_for_no_pace() {
         let seen = net.state(1, &key(10_000 + n)).0;
         assert_eq!(seen["reported"]["level"], n, "no time has passed");
     }
-    assert_eq!(net.nodes[1].hub.stats().records, waits + 200, "and none of the backlog came");
-    assert_eq!(net.nodes[0].hub.behind().count(), 1);
+    assert_eq!(net.nodes[1].service.stats().records, waits + 200, "and none of the backlog came");
+    assert_eq!(net.nodes[0].service.behind().count(), 1);
     net.now_ms += 60_000;
     for _ in 0..100 {
         net.now_ms += 100;
@@ -91,7 +91,7 @@ fn what_is_written_now_waits_for_no_pace() {
         net.settle();
     }
     net.assert_equal("all of it");
-    assert_eq!(net.nodes[0].hub.behind().count(), 0);
+    assert_eq!(net.nodes[0].service.behind().count(), 0);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn shadows_that_were_asked_for_are_paced_and_what_is_written_goes_first() {
     net.cut(0, 1);
     for (node, other) in [(0, 1), (1, 0)] {
         let (peer, now) = (net.nodes[other].id, net.now(node));
-        net.nodes[node].hub.forget_peer(peer, now);
+        net.nodes[node].service.forget_peer(peer, now);
         net.drain(node);
     }
     (0..1_000).for_each(|n| write(&mut net, 2 * n, 9_000 + n));
@@ -111,13 +111,13 @@ fn shadows_that_were_asked_for_are_paced_and_what_is_written_goes_first() {
     let narrow = LinkQuality { rtt_ms: 5_000, sent: 1_000, lost: 900, window_bytes: 1 << 20 };
     connect(&mut net, narrow);
     net.settle();
-    assert_eq!(net.nodes[0].hub.behind().count(), 1, "the backlog waits");
+    assert_eq!(net.nodes[0].service.behind().count(), 1, "the backlog waits");
     write(&mut net, 1, 77);
     write(&mut net, 50_000, 78);
     net.settle();
     assert_eq!(net.state(1, &key(1)).0["reported"]["level"], 77);
     assert_eq!(net.state(1, &key(50_000)).0["reported"]["level"], 78);
-    assert_eq!(net.nodes[0].hub.behind().count(), 1, "it still waits");
+    assert_eq!(net.nodes[0].service.behind().count(), 1, "it still waits");
     for _ in 0..200 {
         net.now_ms += 100;
         net.tick(0);
@@ -159,15 +159,15 @@ fn a_link_of_which_nothing_is_known_is_not_held_back_and_a_good_one_hardly() {
     net.connect(0, 1);
     net.settle();
     net.assert_equal("at once");
-    assert_eq!(net.nodes[0].hub.stats().paced, 0);
-    assert_eq!(net.nodes[0].hub.stats().pace_bytes_s, PACE_BYTES_S_MAX);
+    assert_eq!(net.nodes[0].service.stats().paced, 0);
+    assert_eq!(net.nodes[0].service.stats().pace_bytes_s, PACE_BYTES_S_MAX);
     let mut net = behind(2_500);
     connect(&mut net, LinkQuality { rtt_ms: 1, sent: 10_000, lost: 0, window_bytes: 1 << 20 });
     net.settle();
     net.assert_equal("a second's burst of a good link takes them all");
 }
 
-/// A link between two hubs in virtual time, with a rate and half a round trip each way. It holds as much as QUIC's
+/// A link between two services in virtual time, with a rate and half a round trip each way. It holds as much as QUIC's
 /// window.
 struct Road {
     bytes_s: u64,
@@ -191,7 +191,7 @@ impl Road {
         let now_us = net.now_ms * 1_000;
         let (peer, now) = (net.nodes[1].id, net.now(0));
         if net.now_ms.is_multiple_of(250) {
-            net.nodes[0].hub.handle_link_quality(peer, self.quality, now);
+            net.nodes[0].service.handle_link_quality(peer, self.quality, now);
             net.drain(0);
         }
         if due_ms(net).is_some_and(|due| due <= net.now_ms) {
@@ -230,9 +230,9 @@ fn a_backlog_uses_four_fifths_of_a_link_at_least_and_keeps_nothing_waiting_for_l
         connect(&mut net, road.quality);
         let (mut bytes, mut begun_ms, mut wrote_ms, mut seen_ms) = (0, 0, 0, 0);
         let last = key(90_000);
-        while net.nodes[1].hub.stats().records < 6_001 {
+        while net.nodes[1].service.stats().records < 6_001 {
             let arrived = road.pass(&mut net);
-            let records = net.nodes[1].hub.stats().records;
+            let records = net.nodes[1].service.stats().records;
             if records > 0 && begun_ms == 0 {
                 begun_ms = net.now_ms; // the time for the first one is not counted
             } else if begun_ms > 0 {

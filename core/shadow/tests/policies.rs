@@ -112,7 +112,7 @@ fn a_local_change_stands_for_its_time_and_then_the_delta_is_said_again() {
 }
 
 #[test]
-fn what_one_side_of_a_cut_saw_satisfied_is_satisfied_everywhere() {
+fn a_wish_that_one_side_of_a_cut_saw_satisfied_is_satisfied_everywhere() {
     let mut net = net(3);
     write(&mut net, 0, &json!({"desired": {"knob": 5}}));
     net.cut(0, 1);

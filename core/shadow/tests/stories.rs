@@ -1,4 +1,4 @@
-//! The behaviour of shadows on one to three hubs.
+//! The behaviour of shadows on one to three services.
 
 use crate::support::Net;
 use outpost_shadow::{Event, Limits, RequestKind, ShadowKey};
@@ -105,10 +105,10 @@ fn named_shadows_are_apart_from_the_classic_one_and_are_listed() {
     net.update(0, &ShadowKey::classic("pump"), &json!({"state": {}}));
     net.settle();
     assert_eq!(net.state(0, &named).0, json!({"desired": {"a": 1}}));
-    let hub = &net.nodes[0].hub;
-    assert_eq!(hub.list("lamp", None, 10), [lamp(), named.clone()]);
-    assert_eq!(hub.list("", Some(&named), 10), [ShadowKey::classic("pump")]);
-    assert_eq!(hub.list("", None, 1), [lamp()]);
+    let service = &net.nodes[0].service;
+    assert_eq!(service.list("lamp", None, 10), [lamp(), named.clone()]);
+    assert_eq!(service.list("", Some(&named), 10), [ShadowKey::classic("pump")]);
+    assert_eq!(service.list("", None, 1), [lamp()]);
     assert!(
         net.nodes[0]
             .published
@@ -143,7 +143,7 @@ fn r1_while_the_home_can_be_reached_it_decides_and_numbers_go_one_by_one() {
     }
     net.assert_equal("after nine writes at three nodes");
     assert_eq!(
-        net.nodes[0].hub.version_and_home(&lamp()),
+        net.nodes[0].service.version_and_home(&lamp()),
         Some((9, Some(net.nodes[0].id))),
         "the creator's node is at home"
     );
@@ -199,7 +199,7 @@ fn r1_a_home_that_hangs_costs_a_timeout_and_then_the_write_is_local() {
     while net.sync_one(1) {}
     assert_eq!(net.nodes[1].replies[0].1, 200);
     assert_eq!(net.state(1, &lamp()).0["desired"]["a"], 1);
-    assert_eq!(net.nodes[1].hub.stats().forwards_timed_out, 1);
+    assert_eq!(net.nodes[1].service.stats().forwards_timed_out, 1);
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn a_home_is_handed_over_and_the_new_one_counts_on() {
     net.update(0, &lamp(), &json!({"state": {"desired": {"a": 0}}}));
     net.settle();
     let (now, new_home) = (net.now(1), net.nodes[1].id);
-    net.nodes[1].hub.set_home(lamp(), new_home, now);
+    net.nodes[1].service.set_home(lamp(), new_home, now);
     net.drain(1);
     net.settle();
     net.cut(0, 1);
@@ -216,7 +216,7 @@ fn a_home_is_handed_over_and_the_new_one_counts_on() {
     net.settle();
     assert_eq!(net.state(1, &lamp()).1, 2, "the owner's number, without the old home");
     let (now, old_home) = (net.now(0), net.nodes[0].id);
-    net.nodes[0].hub.set_home(lamp(), old_home, now);
+    net.nodes[0].service.set_home(lamp(), old_home, now);
     net.drain(0);
     net.settle();
     assert!(
@@ -256,11 +256,11 @@ fn only_what_changed_travels_after_a_partition() {
     net.cut(0, 1);
     net.update(0, &ShadowKey::classic("device-7"), &json!({"state": {"reported": {"a": 1000}}}));
     net.settle();
-    let before = net.nodes[0].hub.stats().bytes_sent;
+    let before = net.nodes[0].service.stats().bytes_sent;
     net.connect(0, 1);
     net.settle();
     net.assert_equal("after the heal");
-    let sent = net.nodes[0].hub.stats().bytes_sent - before;
+    let sent = net.nodes[0].service.stats().bytes_sent - before;
     assert!(sent < 400, "one leaf costs {sent} bytes");
 }
 
@@ -335,7 +335,9 @@ fn a_write_that_both_ends_of_a_cut_executed_stays_removed() {
     net.settle();
     net.assert_equal("after the heal");
     assert_eq!(net.state(0, &lamp()).0, both(json!({"kept": 1, "changed": 2}))["state"]);
-    assert!(net.nodes[0].hub.why(&lamp(), &[], 9).iter().all(|reason| reason.rivals.is_empty()));
+    assert!(
+        net.nodes[0].service.why(&lamp(), &[], 9).iter().all(|reason| reason.rivals.is_empty())
+    );
 }
 
 #[test]

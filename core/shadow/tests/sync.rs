@@ -1,4 +1,4 @@
-//! How two hubs determine what the other lacks, and at what cost.
+//! How two services determine what the other lacks, and at what cost.
 
 use crate::support::earlier::connect_with_format;
 use crate::support::{Net, Rng};
@@ -25,7 +25,7 @@ fn a_name_with_a_dot_and_an_at_is_stored_and_exchanged() {
     assert_eq!(state, json!({"reported": {"from0": 1, "from1": 1}}));
 }
 
-/// Two hubs with `count` shadows and void positions in each other's feed.
+/// Two services with `count` shadows and void positions in each other's feed.
 fn strangers(count: usize) -> Net {
     let mut net = Net::meshed(2, &Limits::default());
     for n in 0..count {
@@ -44,7 +44,7 @@ fn strange(net: &mut Net, a: usize, b: usize) {
     net.cut(a, b);
     for (node, other) in [(a, b), (b, a)] {
         let (peer, now) = (net.nodes[other].id, net.now(node));
-        net.nodes[node].hub.forget_peer(peer, now);
+        net.nodes[node].service.forget_peer(peer, now);
         net.drain(node);
     }
 }
@@ -190,14 +190,14 @@ fn a_new_hub_is_sent_the_feed_and_goes_on_where_it_was_cut_off() {
             net.deliver_one(from, to);
         }
     }
-    let before = net.nodes[1].hub.stats().records;
+    let before = net.nodes[1].service.stats().records;
     assert!(before > 100 && before < 3_000, "{before} in the middle");
     net.crash(1);
     net.frames.clear();
     net.connect(0, 1);
     net.settle();
     net.assert_equal("all of it");
-    let again: usize = net.nodes[1].hub.stats().records;
+    let again: usize = net.nodes[1].service.stats().records;
     assert_eq!(again, 3_000);
     net.take_published(1, "update/documents");
 }
@@ -222,7 +222,7 @@ fn a_shadow_that_changes_while_it_waits_to_be_sent_arrives_whole() {
 }
 
 #[test]
-fn what_differs_may_take_many_frames_and_arrives_whole() {
+fn a_large_difference_takes_many_frames_and_arrives_whole() {
     let mut net = strangers(900);
     let long = "x".repeat(300);
     for n in 0..600 {
@@ -282,7 +282,7 @@ fn step(net: &mut Net) {
 }
 
 #[test]
-fn what_is_written_now_comes_before_the_backlog() {
+fn a_new_write_overtakes_the_backlog() {
     let mut net = Net::meshed(2, &Limits::default());
     net.cut(0, 1);
     let mut rng = Rng(7);
@@ -293,7 +293,7 @@ fn what_is_written_now_comes_before_the_backlog() {
     net.settle();
     net.connect(0, 1);
     for _ in 0..1_000 {
-        if net.nodes[1].hub.stats().records > 0 {
+        if net.nodes[1].service.stats().records > 0 {
             break;
         }
         step(&mut net);
@@ -307,7 +307,7 @@ fn what_is_written_now_comes_before_the_backlog() {
         step(&mut net);
     }
     assert_eq!(net.state(1, &key(2_990)).0["reported"]["level"], 77);
-    let records = net.nodes[1].hub.stats().records;
+    let records = net.nodes[1].service.stats().records;
     assert!(records < 2_400, "{records} of 3,001 came before what was written now");
     // Changed again during the backlog: it moves once more.
     write(&mut net, 0, 2_990, "reported", 79);
@@ -355,7 +355,7 @@ fn a_reader_whose_sketch_took_too_long_is_sent_the_feed_and_its_place_is_good() 
     deliver(&mut net, &[(writer, slow)]);
     net.connect(writer, waits);
     deliver(&mut net, &[(writer, slow), (writer, waits), (waits, writer)]);
-    assert_ne!(net.nodes[writer].hub.fingerprint(), net.nodes[waits].hub.fingerprint());
+    assert_ne!(net.nodes[writer].service.fingerprint(), net.nodes[waits].service.fingerprint());
     net.now_ms += 61_000;
     net.tick(writer);
     net.settle();
@@ -374,7 +374,7 @@ fn a_reader_whose_sketch_took_too_long_is_sent_the_feed_and_its_place_is_good() 
     }
 }
 
-/// Frames with shadows from one hub to a new one, whose hello announces this format.
+/// Frames with shadows from one service to a new one, whose hello announces this format.
 fn frames_to(format: u8) -> Vec<Vec<u8>> {
     let mut net = Net::new(2, &Limits::default());
     for n in 0..40 {
@@ -383,7 +383,7 @@ fn frames_to(format: u8) -> Vec<Vec<u8>> {
         write(&mut net, 0, n, "reported", n as u64);
     }
     connect_with_format(&mut net, format);
-    for key in net.nodes[0].hub.list("", None, usize::MAX) {
+    for key in net.nodes[0].service.list("", None, usize::MAX) {
         assert_eq!(net.document(1, &key), net.document(0, &key), "format {format}");
     }
     net.frames.into_iter().filter(|frame| frame[1] == 1).collect()
@@ -404,7 +404,7 @@ fn a_peer_of_an_earlier_build_is_sent_what_it_reads() {
 fn a_node_that_is_back_is_not_forgotten() {
     let mut net = Net::meshed(2, &Limits::default());
     let (peer, now) = (net.nodes[1].id, net.now(0));
-    net.nodes[0].hub.forget_peer(peer, now);
+    net.nodes[0].service.forget_peer(peer, now);
     net.update(1, &ShadowKey::classic("lamp"), &json!({"state": {"reported": {"on": true}}}));
     net.settle();
     net.assert_equal("its frames are taken");

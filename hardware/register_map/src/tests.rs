@@ -190,7 +190,7 @@ fn columns_of_ends_and_bits_give_lengths_and_masks() {
 }
 
 #[test]
-fn what_is_ambiguous_is_asked_and_the_answer_settles_it() {
+fn an_ambiguous_table_raises_a_question_whose_answer_settles_it() {
     for (text, answer, keys) in [
         ("Address,Name,Type,FC\n7,a,u16,3", "numbering=1", "address = 6,"),
         ("Address,Name,Type,FC\n0010,a,u16,3", "numbering=hex", "address = 16,"),

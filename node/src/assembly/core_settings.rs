@@ -1,11 +1,11 @@
-//! The settings of the shard and the shadow hub, from the configuration.
+//! The settings of the shard and the shadow service, from the configuration.
 
 use outpost_actors::shard::{Paging, Redirect, ShardConfig, SpanConfig};
 use outpost_flow::breaker::BreakerPolicy;
 use outpost_flow::{AdmissionLimits, Overload, PaceLimits, QueueFull};
 use outpost_model::{NodeId, TopicFilter};
 use outpost_mqtt::session::SessionLimits;
-use outpost_shadow::HubConfig;
+use outpost_shadow::ShadowConfig;
 
 use super::features;
 use super::quotas;
@@ -123,8 +123,8 @@ fn queue_full_rule(rule: &QueueFullRule) -> Option<(TopicFilter, QueueFull)> {
     TopicFilter::new(rule.filter.as_str()).ok().map(|filter| (filter, policy))
 }
 
-pub(crate) fn hub_config(config: &Config, node: NodeId) -> HubConfig {
-    HubConfig {
+pub(crate) fn shadow_config(config: &Config, node: NodeId) -> ShadowConfig {
+    ShadowConfig {
         node,
         node_name: config.node.name.clone(),
         limits: outpost_shadow::Limits {

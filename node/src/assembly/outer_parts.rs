@@ -1,4 +1,4 @@
-//! The parts around the data thread and the shadow hub: features, links to peers, listeners,
+//! The parts around the data thread and the shadow service: features, links to peers, listeners,
 //! HTTP. Devices are served without any of them. A part that cannot start is tried again and listed among the
 //! node's problems.
 
@@ -34,7 +34,7 @@ use crate::system::clock::CertificateClock;
 use crate::system::tasks::Tasks;
 
 impl Node {
-    /// Waits for the shard and the hub, then starts the other parts. Listeners and HTTP come last.
+    /// Waits for the shard and the shadow service, then starts the other parts. Listeners and HTTP come last.
     pub(super) async fn start_outer_parts(
         &mut self,
         config: &Config,

@@ -1,4 +1,4 @@
-//! The links to other nodes. The shard and the shadow hub send frames through them.
+//! The links to other nodes. The shard and the shadow service send frames through them.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use super::queries::Queries;
 use crate::leaves::{Leaf, Leaves, Role};
 use crate::mqtt::data_thread::{Command, DataThreadHandle, NewLink};
 use crate::registry::Registry;
-use crate::shadow::{HubLinks, ShadowCommand, ShadowHandle};
+use crate::shadow::{ShadowCommand, ShadowHandle, ShadowLinks};
 use crate::system::tasks::Tasks;
 
-/// Changes of links that wait for the shard and the hub. When the queue is full, the newest link is closed and dialled
+/// Changes of links that wait for the shard and the shadow service. When the queue is full, the newest link is closed and dialled
 /// again. Lower: links are closed when many change at once; higher: more memory.
 const CHANGES_MAX: usize = 1_024;
 
@@ -55,8 +55,7 @@ struct Inner {
 pub enum LinkUser {
     /// The shard.
     Shard,
-    /// The shadow hub.
-    Hub,
+    Shadows,
 }
 
 /// The open links, by peer.
@@ -80,7 +79,7 @@ struct Up<L> {
     number: u64,
     /// The senders that use this link.
     users: Vec<LinkUser>,
-    /// True when shard and hub have their command about the link. Received frames wait for that.
+    /// True when shard and shadow service have their command about the link. Received frames wait for that.
     known: watch::Receiver<bool>,
 }
 
@@ -165,7 +164,7 @@ impl Links {
             LinkUser::Shard => link.try_queue(frame).map(|first| {
                 first.into_iter().for_each(|lane| self.0.unsent.lock().push(lane));
             }),
-            LinkUser::Hub => link.try_send(frame),
+            LinkUser::Shadows => link.try_send(frame),
         };
         match sent {
             Ok(()) => {}
@@ -241,13 +240,13 @@ impl Links {
     }
 }
 
-impl HubLinks for Links {
+impl ShadowLinks for Links {
     fn attach(&self, peer: NodeId, link: u64) {
-        Self::attach(self, LinkUser::Hub, peer, link);
+        Self::attach(self, LinkUser::Shadows, peer, link);
     }
 
     fn send(&self, peer: NodeId, frame: PeerFrame) {
-        Self::send(self, LinkUser::Hub, peer, frame);
+        Self::send(self, LinkUser::Shadows, peer, frame);
     }
 
     fn close(&self, peer: NodeId, why: &str) {
@@ -321,7 +320,7 @@ impl NodeSink {
             let (waiting, links, to_data_thread, to_shadows) = shared.clone();
             async move {
                 let (waiting, has_run) = &mut *waiting.lock().await;
-                // After a panic, shard and hub may have missed a change. Each link starts again and greets them.
+                // After a panic, shard and shadow service may have missed a change. Each link starts again and greets them.
                 if std::mem::replace(has_run, true) {
                     links.close_all("this node's task for links has restarted");
                 }
@@ -435,7 +434,7 @@ impl NodeSink {
     }
 }
 
-/// The commands that give a new link to the shard and to the shadow hub.
+/// The commands that give a new link to the shard and to the shadow service.
 fn commands_for(peer: &PeerInfo, link: NewLink) -> (Command, ShadowCommand) {
     let id = peer.id;
     match peer.role {
@@ -566,15 +565,15 @@ mod tests {
         assert_eq!(links.of(LinkUser::Shard, peer), None, "the shard has not heard of it");
         links.attach(LinkUser::Shard, peer, first);
         assert_eq!(links.of(LinkUser::Shard, peer), Some(&"first"));
-        assert_eq!(links.of(LinkUser::Hub, peer), None, "each in its own time");
+        assert_eq!(links.of(LinkUser::Shadows, peer), None, "each in its own time");
 
         // The link is replaced, and the shard still means the first one.
         links.up.remove(&peer);
         assert_eq!(links.of(LinkUser::Shard, peer), None);
         let second = links.begin(peer, "second", known);
         assert_eq!(links.of(LinkUser::Shard, peer), None, "it speaks of the first");
-        links.attach(LinkUser::Hub, peer, first);
-        assert_eq!(links.of(LinkUser::Hub, peer), None, "late news of the first");
+        links.attach(LinkUser::Shadows, peer, first);
+        assert_eq!(links.of(LinkUser::Shadows, peer), None, "late news of the first");
         links.attach(LinkUser::Shard, peer, second);
         assert_eq!(links.of(LinkUser::Shard, peer), Some(&"second"));
     }

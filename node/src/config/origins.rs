@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_origin_is_seen_in_the_configuration() {
+    fn an_invalid_origin_is_a_mistake_of_the_configuration() {
         for good in ["*", "null", "https://a.example", "http://[::1]:8080", "app://panel"] {
             assert!(is_origin(good), "{good}");
         }

@@ -73,8 +73,8 @@ structs! {
     } { next_seq => next_place: next_seq };
     shard::QueuePage => clients::QueuedMessages { messages, next };
     shard::QueuedMessage => clients::QueuedMessage {
-        state, topic, qos, retain, accepted_wall_ms, expires_in_s, payload, payload_hex, user_properties
-    } { seq => place: seq };
+        state, topic, qos, retain, accepted_wall_ms, expires_in_s, payload, payload_hex
+    } { seq, user_properties => place: seq, user_properties: user_properties };
     shard::Drained => clients::QueueDrained { drained, again_upto };
 
     shard::RetainedPage => messages::RetainedList { retained, next };

@@ -40,7 +40,7 @@ mod tests {
     const WITHIN: Duration = Duration::from_secs(30);
 
     #[tokio::test(start_paused = true)]
-    async fn who_does_not_answer_is_not_said_to_be_alive() {
+    async fn a_data_thread_that_does_not_answer_is_not_reported_alive() {
         let story = async {
             let (data_thread, said) = (DataThreadHandle::default(), Cell::new(0));
             let bench = Bench::start(data_thread.clone(), 8);

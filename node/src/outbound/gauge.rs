@@ -49,7 +49,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test]
-    async fn what_the_other_end_does_not_read_waits() {
+    async fn bytes_that_the_other_end_does_not_read_count_as_waiting() {
         let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         socket2::SockRef::from(&server).set_recv_buffer_size(4_096).expect("a socket");
         let client = TcpStream::connect(server.local_addr().expect("bound"));

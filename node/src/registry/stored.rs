@@ -39,7 +39,7 @@ pub(super) fn change_role(
         return Ok(None);
     }
     let mut was_member = false;
-    for kind in outpost_shadow::hub::ROWS_OF_PEERS {
+    for kind in outpost_shadow::service::ROWS_OF_PEERS {
         store.visit(Space::Shadows, &[kind], &mut |_, _| was_member = true)?;
     }
     let (update, role) = if is_leaf {

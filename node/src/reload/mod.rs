@@ -69,7 +69,7 @@ pub struct Outcome {
     pub errors: Vec<String>,
     /// Sections that come from a push instead of the files.
     pub pushed: Vec<String>,
-    /// The shard or the hub has not confirmed the new settings. It gets them as soon as it runs.
+    /// The shard or the shadow service has not confirmed the new settings. It gets them as soon as it runs.
     pub is_delayed: bool,
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use outpost_actors::shard::ShardConfig;
 use outpost_actors::tree::TreeMsg;
 use outpost_model::NodeId;
-use outpost_shadow::HubConfig;
+use outpost_shadow::ShadowConfig;
 use ractor::ActorRef;
 
 use super::Outcome;
@@ -30,7 +30,7 @@ pub(crate) struct Parts {
     pub store_id: u64,
     /// The settings of the shard. The last argument is the id of the store.
     pub shard_config: fn(&Config, NodeId, u64) -> ShardConfig,
-    pub hub_config: fn(&Config, NodeId) -> HubConfig,
+    pub shadow_config: fn(&Config, NodeId) -> ShadowConfig,
     pub access: Access,
     pub data_thread: DataThreadHandle,
     pub shadows: ShadowHandle,
@@ -70,7 +70,8 @@ impl Parts {
     /// Sends the snapshot to the shard, the features and the hub. `None`: one of them is restarting.
     pub(super) async fn update(&self, config: Arc<Config>) -> Option<()> {
         let (node, store_id) = (NodeId::from_name(&config.node.name), self.store_id);
-        let (hub, shard_config) = (Box::new((self.hub_config)(&config, node)), self.shard_config);
+        let (hub, shard_config) =
+            (Box::new((self.shadow_config)(&config, node)), self.shard_config);
         // The default quotas depend on the size of the data directory.
         let shared = Arc::clone(&config);
         let settings = spawn_blocking(move || shard_config(&shared, node, store_id));

@@ -28,7 +28,7 @@ pub(super) enum Request {
 struct Task {
     state: Arc<Mutex<State>>,
     parts: Arc<Parts>,
-    /// Marked as changed while the shard or the hub lacks the snapshot.
+    /// Marked as changed while the shard or the shadow service lacks the snapshot.
     live: LiveConfig,
     /// Follows the status of `state` once the parts have the snapshot.
     status: watch::Sender<Status>,

@@ -1,27 +1,27 @@
-//! The supervised actor in charge of the hub's thread. It fails when the thread ends, and the supervisor starts both again.
+//! The supervised actor in charge of the shadow service's thread. It fails when the thread ends, and the supervisor starts both again.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use outpost_actors::cell::panic_text;
-use outpost_shadow::HubConfig;
+use outpost_shadow::ShadowConfig;
 use outpost_store::disk::DiskStore;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 
 use super::handle::{ShadowCommand, ShadowHandle};
-use super::links::HubLinks;
+use super::links::ShadowLinks;
 use super::thread;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::system::thread_guard::ThreadGuard;
 
 #[derive(Clone)]
 pub struct ShadowSpec {
-    pub hub: HubConfig,
+    pub config: ShadowConfig,
     pub store: Arc<DiskStore>,
     /// Publishes messages and acknowledges requests.
     pub data_thread: DataThreadHandle,
-    pub links: Arc<dyn HubLinks>,
+    pub links: Arc<dyn ShadowLinks>,
     /// Connected to each new thread.
     pub handle: ShadowHandle,
 }
@@ -62,12 +62,12 @@ impl Actor for ShadowActor {
             let cause = match result {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error,
-                Err(panic) => format!("the hub panicked: {}", panic_text(&*panic)),
+                Err(panic) => format!("the service panicked: {}", panic_text(&*panic)),
             };
             // The actor is gone only when the node is.
             let _ = to_actor.cast(ShadowMsg::Ended(cause));
         })?;
-        Ok(is_ready.await.map_err(|_| "the hub's thread ended before it was ready")?)
+        Ok(is_ready.await.map_err(|_| "the shadow service's thread ended before it was ready")?)
     }
 
     async fn handle(

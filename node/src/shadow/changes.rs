@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use outpost_shadow::{Hub, ShadowKey};
+use outpost_shadow::{ShadowKey, ShadowService};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -59,15 +59,15 @@ impl Changes {
 }
 
 impl Look {
-    pub(super) fn take(self, hub: &Hub) -> Vec<Glance> {
+    pub(super) fn take(self, service: &ShadowService) -> Vec<Glance> {
         let keys = match self {
             Self::At(keys) => keys,
-            Self::After(after, limit) => hub.list("", after.as_ref(), limit),
+            Self::After(after, limit) => service.list("", after.as_ref(), limit),
         };
         let glance = |key: ShadowKey| {
-            let [state, delta] = hub.state_and_delta(&key).unwrap_or_default();
+            let [state, delta] = service.state_and_delta(&key).unwrap_or_default();
             let has_shadow = !state.is_null()
-                || hub
+                || service
                     .list(&key.thing, None, 1)
                     .first()
                     .is_some_and(|other| other.thing == key.thing);

@@ -1,4 +1,4 @@
-//! Commands to the shadow hub, and the handle that sends them.
+//! Commands to the shadow service, and the handle that sends them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use outpost_model::{NodeId, Share};
 use outpost_shadow::{
-    Entry, Home, HubConfig, HubStats, LeafShare, Reason, RequestKind, ShadowKey, ShadowsLeft,
+    Entry, Home, LeafShare, Reason, RequestKind, ShadowConfig, ShadowKey, ShadowStats, ShadowsLeft,
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -42,7 +42,7 @@ pub enum Sites {
     Leaf(NodeId, Share),
 }
 
-/// Settings that outlive the hub's thread.
+/// Settings that outlive the shadow service's thread.
 #[derive(Default)]
 struct SiteSettings {
     sites: Option<Arc<Sites>>,
@@ -89,11 +89,11 @@ pub enum ShadowCommand {
     Why { key: ShadowKey, path: Vec<String>, limit: usize, reply: oneshot::Sender<Vec<Reason>> },
     /// From HTTP: make this node the home of a shadow. With `gone` the old home is not asked.
     Move { key: ShadowKey, gone: bool, reply: oneshot::Sender<Option<Home>> },
-    /// From HTTP: the hub's figures.
-    Stats(oneshot::Sender<HubStats>),
+    /// From HTTP: the service's figures.
+    Stats(oneshot::Sender<ShadowStats>),
     /// The shadows that peers keep sending although nobody writes to them.
     EndlessExchanges(oneshot::Sender<Vec<ShadowKey>>),
-    /// From the node itself: the hub's time, milliseconds since 1970.
+    /// From the node itself: the service's time, milliseconds since 1970.
     Time(oneshot::Sender<u64>),
     /// From HTTP: the peers whose frames are ignored.
     Quarantined(oneshot::Sender<Vec<QuarantinedPeer>>),
@@ -106,7 +106,7 @@ pub enum ShadowCommand {
     /// From links: a peer's time, milliseconds since 1970.
     PeerClock(NodeId, u64),
     /// From a reload: new limits and policies.
-    Reconfigure(Box<HubConfig>, oneshot::Sender<()>),
+    Reconfigure(Box<ShadowConfig>, oneshot::Sender<()>),
     /// From the node itself: the wall clock was set.
     ClockSet,
     /// From links: a link is down.
@@ -125,10 +125,10 @@ pub enum ShadowCommand {
     Stop(oneshot::Sender<()>),
 }
 
-/// Sends commands to the hub. The handle survives restarts of the hub.
+/// Sends commands to the service. The handle survives restarts of the service.
 #[derive(Debug, Clone, Default)]
 pub struct ShadowHandle {
-    /// The queue of the hub that runs now.
+    /// The queue of the service that runs now.
     commands: Arc<Mutex<Option<mpsc::Sender<ShadowCommand>>>>,
     bytes: Arc<AtomicUsize>,
     changes: Arc<Changes>,
@@ -156,7 +156,7 @@ impl ShadowHandle {
         self.awaits_sync.store(awaits, Ordering::Release);
     }
 
-    /// Whether the hub waits for the store. Most syncs concern messages only, and need not wake the hub's thread.
+    /// Whether the service waits for the store. Most syncs concern messages only, and need not wake the shadow service's thread.
     pub fn awaits_sync(&self) -> bool {
         self.awaits_sync.load(Ordering::Acquire)
     }
@@ -211,7 +211,7 @@ impl ShadowHandle {
     }
 
     /// Hands this node's homes to the node `to`, which needs a direct link. With `None` this node stays after all. Call this
-    /// repeatedly until nothing is left. Returns `None` when the hub is down.
+    /// repeatedly until nothing is left. Returns `None` when the service is down.
     pub async fn leave(&self, to: Option<NodeId>) -> Option<ShadowsLeft> {
         self.ask(|reply| ShadowCommand::Leave(to, reply)).await
     }
@@ -222,7 +222,7 @@ impl ShadowHandle {
         sender.is_some_and(|sender| sender.try_send(command).is_ok())
     }
 
-    /// Sends a command, and waits for room in the queue. `false`: the hub is down.
+    /// Sends a command, and waits for room in the queue. `false`: the service is down.
     pub async fn send(&self, command: ShadowCommand) -> bool {
         let sender = self.commands.lock().clone();
         match sender {
@@ -231,7 +231,7 @@ impl ShadowHandle {
         }
     }
 
-    /// Sends a question and waits for the answer. `None` when the hub is down.
+    /// Sends a question and waits for the answer. `None` when the service is down.
     pub async fn ask<T>(
         &self,
         question: impl FnOnce(oneshot::Sender<T>) -> ShadowCommand,

@@ -1,12 +1,12 @@
-//! The links to other nodes, as the shadow hub uses them.
+//! The links to other nodes, as the shadow service uses them.
 
 use outpost_cluster::LinkQuality;
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 
-/// Calls of the hub's thread to the cluster. They must not wait.
-pub trait HubLinks: Send + Sync + 'static {
-    /// The hub uses the link with this number from now on.
+/// Calls of the shadow service's thread to the cluster. They must not wait.
+pub trait ShadowLinks: Send + Sync + 'static {
+    /// The service uses the link with this number from now on.
     fn attach(&self, peer: NodeId, link: u64);
     fn send(&self, peer: NodeId, frame: PeerFrame);
     /// Closes the link to a peer. It is dialled again.

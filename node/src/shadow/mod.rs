@@ -1,4 +1,4 @@
-//! The shadow hub on a thread of its own, and the way to it from other threads.
+//! The shadow service on a thread of its own, and the way to it from other threads.
 
 mod actor;
 mod changes;
@@ -12,7 +12,7 @@ mod thread;
 pub use actor::{ShadowActor, ShadowMsg, ShadowSpec};
 pub use changes::{Changes, Glance, Look};
 pub use handle::{HttpResponse, NotKnownYet, QuarantinedPeer, ShadowCommand, ShadowHandle, Sites};
-pub use links::HubLinks;
+pub use links::ShadowLinks;
 pub use outpost_shadow::{LeafShare, ShadowsLeft};
 pub use resend::Resent;
 pub use thread::REQUESTS_MAX;

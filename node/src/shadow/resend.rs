@@ -19,7 +19,7 @@ pub enum Resent {
 }
 
 impl ShadowHandle {
-    /// Publishes to the subscribers on all nodes. The shadow does not change. `None`: the hub or the shard is down.
+    /// Publishes to the subscribers on all nodes. The shadow does not change. `None`: the shadow service or the shard is down.
     pub async fn resend_delta(&self, key: ShadowKey, shard: &DataThreadHandle) -> Option<Resent> {
         let topic = key.topic("update/delta");
         let document = self.ask(|reply| ShadowCommand::Document(key, reply)).await?;

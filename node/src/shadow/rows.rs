@@ -1,4 +1,4 @@
-//! Reads the rows of shadows that have left the hub's memory.
+//! Reads the rows of shadows that have left the service's memory.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use outpost_shadow::ShadowRows;
 use outpost_store::{DiskStore, Space, Store};
 use tracing::warn;
 
-/// Attempts to read a row. Lower: a single error of the disk causes a restart of the hub; higher: a failed disk is detected later.
+/// Attempts to read a row. Lower: a single error of the disk causes a restart of the service; higher: a failed disk is detected later.
 const READ_TRIES: usize = 3;
 
 pub struct StoredRows(pub Arc<DiskStore>);
@@ -21,7 +21,7 @@ impl ShadowRows for StoredRows {
                     warn!("{error}; trying again");
                     tries += 1;
                 }
-                // Without the row the hub would overwrite it. After the panic the supervisor starts the hub again from
+                // Without the row the service would overwrite it. After the panic the supervisor starts the service again from
                 // disk.
                 Err(error) => panic!(
                     "a shadow cannot be read ({error}, tried {tries} times); nothing was changed"

@@ -1,7 +1,7 @@
-//! The hub's thread. The hub has one of its own because a merge can take milliseconds.
+//! The shadow service's thread. The service has one of its own because a merge can take milliseconds.
 //!
 //! ```text
-//!  data thread (MQTT requests), http, links ──ShadowCommand──▶ HubThread { ShadowDriver } ──▶ store, data thread, links
+//!  data thread (MQTT requests), http, links ──ShadowCommand──▶ ShadowThread { ShadowDriver } ──▶ store, data thread, links
 //! ```
 
 use std::collections::HashMap;
@@ -13,7 +13,9 @@ use outpost_actors::shard::Service;
 use outpost_flow::log_limit::LimitNotices;
 use outpost_membership::PeerFrame;
 use outpost_model::{Hlc, NodeId};
-use outpost_shadow::{Event, Hub, LinkQuality, PreviousHome, Quarantine, RequestKind, ShadowKey};
+use outpost_shadow::{
+    Event, LinkQuality, PreviousHome, Quarantine, RequestKind, ShadowKey, ShadowService,
+};
 use outpost_store::{Space, Store};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info, warn};
@@ -27,7 +29,7 @@ use crate::system::clock::now;
 use crate::system::random;
 use crate::system::thread_guard::ThreadGuard;
 
-/// Requests that may wait for the hub. When the queue is full, a client gets PUBACK 0x97, and a QoS 0 request is dropped and
+/// Requests that may wait for the service. When the queue is full, a client gets PUBACK 0x97, and a QoS 0 request is dropped and
 /// counted in `outpost_shadows_requests_dropped_total`. Lower: bursts of requests are refused; higher: answers come later.
 pub const REQUESTS_MAX: usize = 1_024;
 
@@ -41,39 +43,44 @@ const MEASURE_LINKS_EVERY: Duration = Duration::from_millis(250);
 /// memory budget lags behind.
 const MEASURE_MEMORY_EVERY: Duration = Duration::from_secs(5);
 
-/// Runs the hub until the node stops. Sends `ready` when requests are served.
+/// Runs the service until the node stops. Sends `ready` when requests are served.
 pub(super) fn run(
     spec: ShadowSpec,
     ready: oneshot::Sender<ThreadGuard<ShadowCommand>>,
 ) -> Result<(), String> {
-    // The batches of an earlier hub must be readable. The first hub needs no write, so it also starts on a full disk.
+    // The batches of an earlier service must be readable. The first service needs no write, so it also starts on a full disk.
     if spec.handle.was_connected() {
         spec.store.sync_all().map_err(|error| error.to_string())?;
     }
-    let mut hub = spec.store.read_repaired(|| HubThread::load(spec.clone()))?;
+    let mut service = spec.store.read_repaired(|| ShadowThread::load(spec.clone()))?;
     drop(spec);
     let (done, is_done) = oneshot::channel();
-    // Before requests arrive: this hub does not answer requests of an earlier one.
-    if hub.spec.data_thread.send_blocking(Command::ServiceStarted(Service::Shadows, done)).is_ok() {
+    // Before requests arrive: this service does not answer requests of an earlier one.
+    if service
+        .spec
+        .data_thread
+        .send_blocking(Command::ServiceStarted(Service::Shadows, done))
+        .is_ok()
+    {
         // A data thread that ends now has no open requests when it is back.
         let _ = is_done.blocking_recv();
     }
     let (sender, mut commands) = mpsc::channel(REQUESTS_MAX);
     let guard = ThreadGuard::new(&sender, ShadowCommand::Stop);
-    hub.spec.handle.connect(sender);
-    // The new hub has no links. Each link starts anew and greets it.
-    hub.spec.links.close_all("this node's shadow hub has restarted");
-    hub.follow_sites();
+    service.spec.handle.connect(sender);
+    // The new service has no links. Each link starts anew and greets it.
+    service.spec.links.close_all("this node's shadow service has restarted");
+    service.follow_sites();
     let _ = ready.send(guard);
-    hub.write();
-    hub.measure_memory();
+    service.write();
+    service.measure_memory();
     // The thread has a timer of its own: one of the node's runtime would wake two other threads for each tick.
     let waits = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    let waits = waits.map_err(|error| format!("cannot make the hub's timer: {error}"))?;
-    hub.tick();
+    let waits = waits.map_err(|error| format!("cannot make the service's timer: {error}"))?;
+    service.tick();
     loop {
-        hub.write();
-        let until = hub.sleeps_until();
+        service.write();
+        let until = service.sleeps_until();
         let wait = async {
             match until {
                 Some(until) => tokio::time::timeout_at(until.into(), commands.recv()).await,
@@ -88,15 +95,15 @@ pub(super) fn run(
         let mut count = 0;
         while let Some(command) = next {
             if let ShadowCommand::Stop(done) = command {
-                hub.write();
+                service.write();
                 let _ = done.send(());
                 return Ok(());
             }
             count += 1;
             let may_wait = count < REQUESTS_IN_A_BATCH
                 && matches!(command, ShadowCommand::Request(_) | ShadowCommand::Synced);
-            // The node's own regular questions must not wake the hub again for a measurement.
-            hub.is_memory_measured &= !hub.spec.handle.is_memory_short()
+            // The node's own regular questions must not wake the service again for a measurement.
+            service.is_memory_measured &= !service.spec.handle.is_memory_short()
                 && matches!(
                     command,
                     ShadowCommand::EndlessExchanges(_)
@@ -104,15 +111,15 @@ pub(super) fn run(
                         | ShadowCommand::Stats(_)
                         | ShadowCommand::Time(_)
                 );
-            hub.follow_sites();
-            hub.command(command);
+            service.follow_sites();
+            service.command(command);
             next = if may_wait { commands.try_recv().ok() } else { None };
         }
-        hub.tick();
+        service.tick();
     }
 }
 
-struct HubThread {
+struct ShadowThread {
     spec: ShadowSpec,
     driver: ShadowDriver,
     /// HTTP requests that wait for their answer.
@@ -126,17 +133,18 @@ struct HubThread {
     sites: Option<Arc<Sites>>,
 }
 
-impl HubThread {
+impl ShadowThread {
     fn load(spec: ShadowSpec) -> Result<Self, String> {
-        let mut hub = Hub::new(spec.hub.clone(), random::random_u64(), Hlc::default());
-        hub.read_rows_from(Box::new(StoredRows(Arc::clone(&spec.store))));
+        let mut service =
+            ShadowService::new(spec.config.clone(), random::random_u64(), Hlc::default());
+        service.read_rows_from(Box::new(StoredRows(Arc::clone(&spec.store))));
         let mut load = |key: &[u8], value: &[u8]| {
-            if let Err(error) = hub.load_row(key, value) {
+            if let Err(error) = service.load_row(key, value) {
                 warn!("{error}; skipping this row; peers will send the shadow again");
             }
         };
         spec.store.visit(Space::Shadows, &[], &mut load).map_err(|error| error.to_string())?;
-        let driver = ShadowDriver::new(hub);
+        let driver = ShadowDriver::new(service);
         Ok(Self {
             spec,
             driver,
@@ -154,46 +162,46 @@ impl HubThread {
         if self.sites.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, &sites)) {
             return;
         }
-        let (hub, now) = (self.driver.hub_mut(), now());
+        let (service, now) = (self.driver.service_mut(), now());
         match &*sites {
             Sites::Member(leaves) => {
-                hub.set_hub(None, now);
-                hub.set_leaves(leaves, now);
+                service.set_uplink(None, now);
+                service.set_leaves(leaves, now);
             }
-            Sites::Leaf(node, share) => hub.set_hub(Some((*node, share)), now),
+            Sites::Leaf(node, share) => service.set_uplink(Some((*node, share)), now),
         }
         self.sites = Some(sites);
     }
 
     /// The time of the next tick. `None`: nothing is due before the next command.
     fn sleeps_until(&self) -> Option<Instant> {
-        let (at, now, hub) = (Instant::now(), now(), self.driver.hub());
-        let due = hub.next_tick_ms(now);
+        let (at, now, service) = (Instant::now(), now(), self.driver.service());
+        let due = service.next_tick_ms(now);
         let due = due.map(|ms| at + Duration::from_millis(ms.saturating_sub(now.mono_ms)));
         let measure_memory =
             (!self.is_memory_measured).then(|| self.memory_measured + MEASURE_MEMORY_EVERY);
         let measure_link =
-            hub.links_to_measure().next().map(|_| self.links_measured + MEASURE_LINKS_EVERY);
+            service.links_to_measure().next().map(|_| self.links_measured + MEASURE_LINKS_EVERY);
         [due, measure_memory, measure_link].into_iter().flatten().min()
     }
 
     fn tick(&mut self) {
         let (at, now) = (Instant::now(), now());
-        if self.driver.hub().next_tick_ms(now).is_none_or(|due| due <= now.mono_ms) {
-            self.driver.hub_mut().handle_tick(now);
+        if self.driver.service().next_tick_ms(now).is_none_or(|due| due <= now.mono_ms) {
+            self.driver.service_mut().handle_tick(now);
         }
         if !self.is_memory_measured && at >= self.memory_measured + MEASURE_MEMORY_EVERY {
             self.measure_memory();
             (self.is_memory_measured, self.memory_measured) = (true, at);
         }
         if at >= self.links_measured + MEASURE_LINKS_EVERY {
-            let peers: Vec<NodeId> = self.driver.hub().links_to_measure().collect();
+            let peers: Vec<NodeId> = self.driver.service().links_to_measure().collect();
             peers.into_iter().for_each(|peer| self.measure_link(peer));
             self.links_measured = at;
         }
     }
 
-    /// Gives the hub the quality of the link to a peer.
+    /// Gives the service the quality of the link to a peer.
     fn measure_link(&mut self, peer: NodeId) {
         if let Some(quality) = self.spec.links.quality(peer) {
             let quality = LinkQuality {
@@ -202,22 +210,22 @@ impl HubThread {
                 lost: quality.lost,
                 window_bytes: quality.window_bytes as usize,
             };
-            self.driver.hub_mut().handle_link_quality(peer, quality, now());
+            self.driver.service_mut().handle_link_quality(peer, quality, now());
         }
     }
 
     /// Charges the shadows' memory to the budget. When memory is short, shadows leave it first.
     fn measure_memory(&mut self) {
         if self.spec.handle.is_memory_short() {
-            self.driver.hub_mut().evict_idle();
+            self.driver.service_mut().evict_idle();
         }
-        self.spec.handle.set_bytes(self.driver.hub().stats().bytes);
+        self.spec.handle.set_bytes(self.driver.service().stats().bytes);
     }
 
     fn command(&mut self, command: ShadowCommand) {
         let now = now();
         self.driver.set_stalled(self.spec.store.is_stalled());
-        let hub = self.driver.hub_mut();
+        let service = self.driver.service_mut();
         let is_leaf = matches!(command, ShadowCommand::LeafUp(..));
         match command {
             ShadowCommand::Request(Request { topic, payload, client, request_id }) => {
@@ -232,71 +240,71 @@ impl HubThread {
                 self.replies.insert(id, reply);
             }
             ShadowCommand::Document(key, reply) => {
-                let known = (!hub.is_unknown(&key)).then(|| hub.document(&key, now));
+                let known = (!service.is_unknown(&key)).then(|| service.document(&key, now));
                 let _ = reply.send(known.ok_or(NotKnownYet));
             }
-            ShadowCommand::IsAwaited(key, reply) => _ = reply.send(hub.awaits_shadows_of(&key)),
+            ShadowCommand::IsAwaited(key, reply) => _ = reply.send(service.awaits_shadows_of(&key)),
             ShadowCommand::Update { client, key, payload, reply } => {
                 let id = self.driver.request_as(&client, key, RequestKind::Update, &payload, now);
                 self.replies.insert(id, reply);
             }
             ShadowCommand::List { prefix, after, limit, reply } => {
                 let version =
-                    |key: &ShadowKey| hub.version_and_home(key).map_or(0, |known| known.0);
-                let keys = hub.list(&prefix, after.as_ref(), limit);
+                    |key: &ShadowKey| service.version_and_home(key).map_or(0, |known| known.0);
+                let keys = service.list(&prefix, after.as_ref(), limit);
                 let list = keys.into_iter().map(|key| (key.clone(), version(&key))).collect();
                 let _ = reply.send(list);
             }
-            ShadowCommand::Look(look, reply) => _ = reply.send(look.take(hub)),
-            ShadowCommand::Read(reader) => reader.0(hub),
+            ShadowCommand::Look(look, reply) => _ = reply.send(look.take(service)),
+            ShadowCommand::Read(reader) => reader.0(service),
             ShadowCommand::History { key, limit, reply } => {
-                let _ = reply.send(hub.history(&key, limit));
+                let _ = reply.send(service.history(&key, limit));
             }
             ShadowCommand::Why { key, path, limit, reply } => {
-                let _ = reply.send(hub.why(&key, &path, limit));
+                let _ = reply.send(service.why(&key, &path, limit));
             }
             ShadowCommand::Move { key, gone, reply } => {
                 if gone {
-                    hub.take_over(&key, PreviousHome::IsGone, now);
+                    service.take_over(&key, PreviousHome::IsGone, now);
                 } else {
-                    hub.set_home(key.clone(), self.spec.hub.node, now);
+                    service.set_home(key.clone(), self.spec.config.node, now);
                 }
-                let _ = reply.send(hub.home(&key));
+                let _ = reply.send(service.home(&key));
             }
             ShadowCommand::EndlessExchanges(reply) => {
-                let _ = reply.send(hub.endless_exchanges(now));
+                let _ = reply.send(service.endless_exchanges(now));
             }
             ShadowCommand::Stats(reply) => {
-                let _ = reply.send(hub.stats());
+                let _ = reply.send(service.stats());
             }
-            ShadowCommand::Time(reply) => drop(reply.send(hub.time_ms(now))),
+            ShadowCommand::Time(reply) => drop(reply.send(service.time_ms(now))),
             ShadowCommand::Quarantined(reply) => {
                 let quarantined = |(peer, quarantine): (NodeId, &Quarantine)| QuarantinedPeer {
                     peer,
                     reason: quarantine.reason.clone(),
                     left_s: quarantine.until_ms.saturating_sub(now.mono_ms).div_ceil(1_000),
                 };
-                let _ = reply.send(hub.quarantined(now).map(quarantined).collect());
+                let _ = reply.send(service.quarantined(now).map(quarantined).collect());
             }
             ShadowCommand::PeerUp(peer, link) | ShadowCommand::LeafUp(peer, link) => {
                 self.spec.links.attach(peer, link.number);
-                hub.set_store_id(self.spec.handle.store_id(), now);
+                service.set_store_id(self.spec.handle.store_id(), now);
                 if is_leaf {
-                    hub.leaf_reached(peer, now);
+                    service.leaf_reached(peer, now);
                 } else {
-                    hub.peer_reached(peer, link.relayed, now);
+                    service.peer_reached(peer, link.relayed, now);
                 }
                 self.measure_link(peer);
             }
-            ShadowCommand::PeerClock(peer, ms) => hub.peer_clock(peer, ms, now),
+            ShadowCommand::PeerClock(peer, ms) => service.peer_clock(peer, ms, now),
             ShadowCommand::Reconfigure(config, done) => {
                 self.driver.reconfigure(*config);
                 let _ = done.send(());
             }
-            ShadowCommand::ClockSet => hub.handle_clock_set(now),
-            ShadowCommand::PeerDown(peer) => hub.peer_down(peer, now),
-            ShadowCommand::ForgetPeer(peer) => hub.forget_peer(peer, now),
-            ShadowCommand::Leave(to, reply) => _ = reply.send(hub.leave(to, now)),
+            ShadowCommand::ClockSet => service.handle_clock_set(now),
+            ShadowCommand::PeerDown(peer) => service.peer_down(peer, now),
+            ShadowCommand::ForgetPeer(peer) => service.forget_peer(peer, now),
+            ShadowCommand::Leave(to, reply) => _ = reply.send(service.leave(to, now)),
             ShadowCommand::PeerFrame(peer, frame) => self.driver.peer_frame(peer, &frame, now),
             ShadowCommand::StoreFailed(cause) => self.driver.fail(&cause),
             ShadowCommand::Synced | ShadowCommand::SitesChanged | ShadowCommand::Stop(_) => {}
@@ -310,7 +318,7 @@ impl HubThread {
         }
     }
 
-    /// Writes the hub's rows and carries out its actions. May wait for the disk; no connection is served on this thread.
+    /// Writes the service's rows and carries out its actions. May wait for the disk; no connection is served on this thread.
     fn write(&mut self) {
         // Before the write, because its sync may come at once.
         self.spec.handle.set_awaits_sync(true);

@@ -266,7 +266,7 @@ impl Engine {
         receipt.refusals.iter().for_each(|(feed, cause)| self.handle_refusal(feed, cause, now_ms));
     }
 
-    /// The broker or the shadow hub has rejected a result of the rule with this feed.
+    /// The broker or the shadow service has rejected a result of the rule with this feed.
     pub fn handle_refusal(&mut self, feed: &str, cause: &str, now_ms: u64) {
         match self.rules.get_mut(feed) {
             Some(rule) => {

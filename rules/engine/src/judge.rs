@@ -31,7 +31,7 @@ pub trait Surroundings {
 
 #[derive(Debug, Clone, Copy)]
 pub enum ShadowError {
-    /// The shadow hub is restarting. The message is tried again.
+    /// The shadow service is restarting. The message is tried again.
     HubDown,
     /// The shadow may exist at another node. A cut can last for days, so the rule fails for this message and goes on.
     NotKnownYet,
@@ -255,7 +255,7 @@ impl Host for EventHost<'_> {
         self.surroundings.shadow(thing, name).map_err(|error| match error {
             ShadowError::HubDown => {
                 self.is_unavailable = true;
-                EvalError::Rule("the shadow hub does not answer".to_owned())
+                EvalError::Rule("the shadow service does not answer".to_owned())
             }
             ShadowError::NotKnownYet => {
                 EvalError::Rule(format!("the shadow of {thing:?} has not reached this node yet"))

@@ -1,6 +1,6 @@
 //! The rules that have led to a message. A rule skips messages that stem from its own results, so no chain is a loop.
 //!
-//! Feeds carry the lineage of a published result. The shadow hub does not, so an update carries a client token instead.
+//! Feeds carry the lineage of a published result. The shadow service does not, so an update carries a client token instead.
 
 use std::collections::{BTreeMap, VecDeque};
 

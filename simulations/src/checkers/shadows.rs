@@ -8,7 +8,7 @@ pub fn check(world: &World) -> Vec<String> {
     let prints: Vec<_> = world
         .members()
         .iter()
-        .map(|node| node.hub().map(outpost_shadow::Hub::fingerprint))
+        .map(|node| node.service().map(outpost_shadow::ShadowService::fingerprint))
         .collect();
     if prints.iter().any(|print| *print != prints[0]) {
         found.push(format!(

@@ -19,7 +19,7 @@ use crate::history::History;
 use crate::node::Node;
 use crate::random::Random;
 
-/// The format and the kinds of the shadow hub's frames.
+/// The format and the kinds of the shadow service's frames.
 const SHADOW_FORMAT: u8 = 2;
 const HELLO: u8 = 0;
 const ACK: u8 = 2;

@@ -5,7 +5,7 @@
 //!                thief ──────────▶ │ watch: each frame, while the run lasts
 //!                                  └─▶ checkers and judges, once everything is healed and at rest
 //! ```
-//! What is real: the shard, the shadow hub, the registry's table and its exchange, the shares, and the encoding of frames.
+//! What is real: the shard, the shadow service, the registry's table and its exchange, the shares, and the encoding of frames.
 //! What is played: certificates, the admission of a link, and the tasks that join these parts in a node.
 
 mod faults;

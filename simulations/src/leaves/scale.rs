@@ -222,7 +222,8 @@ fn stored(world: &World, node: usize) -> u64 {
 
 /// How the shadows of a leaf differ from those of the hub.
 fn difference(world: &World, leaf: usize, shadows: usize) -> Option<String> {
-    let (Some(ours), Some(theirs)) = (world.nodes[leaf].hub(), world.nodes[HUB].hub()) else {
+    let (Some(ours), Some(theirs)) = (world.nodes[leaf].service(), world.nodes[HUB].service())
+    else {
         return Some(format!("{} or the hub is down", world.name(leaf)));
     };
     if ours.stats().shadows != shadows {

@@ -188,7 +188,7 @@ impl Site {
             Belief::Everything => Rights::everything().share(),
             Belief::Member => return,
         };
-        hub.set_hub(Some((own.hub_id(), &share)), now);
+        hub.set_uplink(Some((own.hub_id(), &share)), now);
         shard.set_hub(own.hub_id(), &own.hub, share, now);
     }
 

@@ -221,7 +221,7 @@ impl Workload {
     }
 
     fn delete_shadow(&mut self, world: &mut World, node: usize) {
-        let Some(hub) = world.nodes[node].hub() else { return };
+        let Some(hub) = world.nodes[node].service() else { return };
         let may_delete = |once: &&mut Once| {
             // A write that was sent twice may have been accepted twice, and the second time after the delete.
             is_removable(world, once)

@@ -7,7 +7,7 @@ use outpost_actors::shadow_driver::{Action, ShadowDriver};
 use outpost_actors::shard::{ConnId, Event, LogLevel, Service, Shard};
 use outpost_membership::PeerFrame;
 use outpost_model::Now;
-use outpost_shadow::{Event as HubEvent, PeerError};
+use outpost_shadow::{Event as ShadowEvent, PeerError};
 use outpost_store::Store;
 
 use super::{Link, Wanted};
@@ -15,7 +15,7 @@ use crate::Mutant;
 use crate::disk::Disk;
 use crate::queued::Queued;
 
-/// Rounds of a turn; more means that shard and hub keep each other busy for ever.
+/// Rounds of a turn; more means that shard and shadow service keep each other busy for ever.
 const ROUNDS_MAX: usize = 1_000;
 
 #[derive(Debug)]
@@ -112,7 +112,7 @@ impl Process {
                 self.shadows.request(&topic, &payload, &client, request_id, now);
             }
             Event::Request { service: Service::Jobs, .. } => unreachable!("jobs are off"),
-            Event::Forgotten(node) => self.shadows.hub_mut().forget_peer(node, now),
+            Event::Forgotten(node) => self.shadows.service_mut().forget_peer(node, now),
             Event::Audit(_)
             | Event::AskLogin(..)
             | Event::AskAccess(..)
@@ -182,12 +182,14 @@ impl Process {
                 Action::Refused(peer, error) => {
                     wanted.push_back(Wanted::CloseLink(peer, error.to_string()));
                 }
-                Action::Event(HubEvent::Written { .. } | HubEvent::Merged { .. }) => {}
-                Action::Event(HubEvent::CaughtUp { peer, number }) => {
+                Action::Event(ShadowEvent::Written { .. } | ShadowEvent::Merged { .. }) => {}
+                Action::Event(ShadowEvent::CaughtUp { peer, number }) => {
                     self.shard.shadows_caught_up(peer, number, now);
                 }
-                Action::Event(HubEvent::SetBack { .. }) => wanted.push_back(Wanted::Relink(None)),
-                Action::Event(HubEvent::QuarantineOver { peer }) => {
+                Action::Event(ShadowEvent::SetBack { .. }) => {
+                    wanted.push_back(Wanted::Relink(None))
+                }
+                Action::Event(ShadowEvent::QuarantineOver { peer }) => {
                     wanted.push_back(Wanted::Relink(Some(peer)));
                 }
                 Action::Event(event) => wanted.push_back(Wanted::Log(format!("{event:?}"))),

@@ -131,7 +131,7 @@ fn a_wrong_permission_is_no_damage() {
 }
 
 #[test]
-fn what_a_failed_flush_held_up_is_written_by_a_new_engine() {
+fn batches_behind_a_failed_flush_are_written_by_a_new_engine() {
     let folder = TempDir::new().expect("a temporary directory");
     let store = DiskStore::open(folder.path(), Options::default()).expect("a fresh directory");
     let heard = Arc::new((Mutex::new(Vec::new()), Condvar::new()));

@@ -191,7 +191,7 @@ impl SysTree<'_> {
             }
             let published = known.map(|value| value.published.clone());
             let message =
-                sys_message(&topic, text.into(), self.journal, self.now, &mut self.message_ids);
+                sys_message(&topic, text.into(), self.journal, self.now, self.message_ids);
             // Subscribers get the first figure of a topic with their subscription.
             let published = published.unwrap_or_else(|| message.payload.clone());
             self.diagnostics.sys.values.insert(topic, Value { message, published });
@@ -304,7 +304,7 @@ impl SysTree<'_> {
         }
         let topic = node_topic(name);
         let message =
-            sys_message(&topic, state.into(), self.journal, self.now, &mut self.message_ids);
+            sys_message(&topic, state.into(), self.journal, self.now, self.message_ids);
         let values = &mut self.diagnostics.sys.values;
         if state == "forgotten" {
             values.remove(&topic);

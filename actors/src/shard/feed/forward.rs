@@ -102,7 +102,7 @@ impl Outboxes<'_> {
             let parcels = self.owed_on(id, TopicId::of(&topic_of(feed)), count_max);
             let parcels = parcels.map_err(|_| FeedError::Unreadable)?;
             let entries: Vec<_> =
-                parcels.iter().filter_map(|parcel| unpack(parcel, &self.clocks)).collect();
+                parcels.iter().filter_map(|parcel| unpack(parcel, self.clocks)).collect();
             if !entries.is_empty() {
                 return Ok(Some((id, entries)));
             }

@@ -25,7 +25,7 @@ impl Outboxes<'_> {
                     self.journal,
                     self.ledger,
                     self.now,
-                    &mut self.message_ids,
+                    self.message_ids,
                 );
                 self.enqueue_peer(hub, true, None, false, message);
             }

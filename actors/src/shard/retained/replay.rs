@@ -262,9 +262,9 @@ mod tests {
     }
 
     #[test]
-    fn who_has_no_room_is_looked_at_again_when_something_has_changed() {
+    fn a_session_without_room_is_checked_again_after_a_change() {
         let mut replays = Replays::default();
-        (0..1_000).for_each(|session| replays.push(session, due("a")));
+        (0..1_000).for_each(|session| replays.push(SessionId::at(session), due("a")));
         let looked = std::cell::Cell::new(0);
         let no_room = |_| {
             looked.set(looked.get() + 1);
@@ -272,24 +272,24 @@ mod tests {
         };
         assert!(replays.take(no_room).is_none() && replays.take(no_room).is_none());
         assert_eq!(looked.get(), 1_000, "each of them once");
-        replays.wake(7);
-        replays.wake(5_000);
-        assert_eq!(replays.take(|_| true).map(|(session, _)| session), Some(7));
+        replays.wake(SessionId::at(7));
+        replays.wake(SessionId::at(5_000));
+        assert_eq!(replays.take(|_| true).map(|(session, _)| session), Some(SessionId::at(7)));
         assert!(replays.take(|_| true).is_none());
     }
 
     #[test]
-    fn what_a_suback_has_not_announced_waits_for_it() {
+    fn retained_messages_wait_for_their_suback() {
         let packet_id = PacketId::new(7);
         let mut replays = Replays::default();
-        replays.push(1, Replay { unanswered: packet_id, ..due("a") });
-        replays.push(1, due("b"));
+        replays.push(SessionId::at(1), Replay { unanswered: packet_id, ..due("a") });
+        replays.push(SessionId::at(1), due("b"));
         let took =
             |replays: &mut Replays| replays.take(|_| true).map(|(_, due)| due.filter.to_string());
         assert_eq!((took(&mut replays).as_deref(), took(&mut replays)), (Some("b"), None));
-        replays.answered(1, PacketId::new(8));
+        replays.answered(SessionId::at(1), PacketId::new(8));
         assert_eq!(took(&mut replays), None);
-        replays.answered(1, packet_id);
+        replays.answered(SessionId::at(1), packet_id);
         assert_eq!(took(&mut replays).as_deref(), Some("a"));
     }
 
@@ -297,12 +297,12 @@ mod tests {
     fn a_subscription_is_owed_everything_once() {
         let mut replays = Replays::default();
         for filter in ["a", "b", "a"] {
-            replays.replace(1, due(filter));
+            replays.replace(SessionId::at(1), due(filter));
         }
-        replays.forget(1, "b");
+        replays.forget(SessionId::at(1), "b");
         let (session, due) = replays.take(|_| true).expect("one is left");
-        assert_eq!((session, due.filter.as_str()), (1, "a"));
-        replays.forget(1, "a");
+        assert_eq!((session, due.filter.as_str()), (SessionId::at(1), "a"));
+        replays.forget(SessionId::at(1), "a");
         assert!(replays.of_session.is_empty() && replays.ready.is_empty());
     }
 }

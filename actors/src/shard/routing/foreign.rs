@@ -1,8 +1,8 @@
-//! A device gets the messages of other nodes about its shadow through the shadow hub, which leaves out what a merge has replaced.
+//! A device gets the messages of other nodes about its shadow through the shadow service, which leaves out what a merge has replaced.
 //!
 //! ```text
 //!  peer ── update/accepted ──▶ shard ──▶ services, share groups, rules, sinks, leaves: as it came
-//!                                └─▶ shadow hub ── what still holds ──▶ the device
+//!                                └─▶ shadow service ── what still holds ──▶ the device
 //! ```
 //! The device is the client whose id or user is the thing's name. At a leaf, every client whose filter names the thing counts too.
 
@@ -24,11 +24,11 @@ use crate::shard::{Event, LocalPublish, Shard};
 
 const THINGS: &str = "$aws/things/";
 
-/// Messages in the queue of the shadow hub, at which the backlog of a link waits.
+/// Messages in the queue of the shadow service, at which the backlog of a link waits.
 const CHECKS_AT_ONCE: usize = 128;
 
 impl Shard {
-    /// Gives another node's message to the shadow hub, for each device among the recipients. Returns the other recipients, or
+    /// Gives another node's message to the shadow service, for each device among the recipients. Returns the other recipients, or
     /// `None` for a message that needs no check.
     pub(super) fn divert_for_devices(
         &mut self,
@@ -64,7 +64,7 @@ impl Shard {
         is_for_device
     }
 
-    /// Whether a peer's event has to wait for the shadow hub.
+    /// Whether a peer's event has to wait for the shadow service.
     pub(crate) fn awaits_checks(&self, message: &Message) -> bool {
         self.acks.requests_of_links() >= CHECKS_AT_ONCE && message.topic.starts_with(THINGS)
     }

@@ -55,7 +55,7 @@ pub struct LocalPublish {
     pub here_only: bool,
     /// Present for a shadow's `delta` and `documents`, whose receivers depend on it.
     pub shadow_origin: Option<ChangeOrigin>,
-    /// The client id of the only receiver, for another node's message that the shadow hub has checked.
+    /// The client id of the only receiver, for another node's message that the shadow service has checked.
     pub only_to: Option<Box<str>>,
     /// `None`: never.
     pub expiry_s: Option<u32>,

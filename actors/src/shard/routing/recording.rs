@@ -186,11 +186,11 @@ mod tests {
     #[test]
     fn a_flood_leaves_room_for_other_senders() {
         let mut batch = Recording::default();
-        while batch.admits(Some(1), 1_000) {
+        while batch.admits(Some(SessionId::at(1)), 1_000) {
             batch.payloads.extend([0; 1_000]);
         }
-        assert!(batch.bytes() > RECORDING_BYTES_MAX / 2 && batch.admits(Some(2), 1_000));
+        assert!(batch.bytes() > RECORDING_BYTES_MAX / 2 && batch.admits(Some(SessionId::at(2)), 1_000));
         batch.payloads.resize(RECORDING_BYTES_MAX, 0);
-        assert!(!batch.admits(Some(3), 1));
+        assert!(!batch.admits(Some(SessionId::at(3)), 1));
     }
 }

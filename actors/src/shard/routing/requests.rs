@@ -1,6 +1,6 @@
 //! Requests that a service works on, and the turns of their clients.
 //!
-//! The shadow hub gets `limits.shadow_in_flight_max` requests of a client at a time. Further requests wait in a queue, while the
+//! The shadow service gets `limits.shadow_in_flight_max` requests of a client at a time. Further requests wait in a queue, while the
 //! client's other messages pass.
 //!
 //! | what is full | the next PUBLISH of a client with waiting requests |
@@ -29,7 +29,7 @@ const MEMORY_DIVISOR: u64 = 8;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Asker {
     Queue(ByteString),
-    /// The links to other nodes, whose messages the shadow hub checks.
+    /// The links to other nodes, whose messages the shadow service checks.
     Links,
 }
 
@@ -80,7 +80,7 @@ impl Shard {
         self.shadow_queues.len()
     }
 
-    /// An [`Event::Published`] with this job number follows when the shadow hub has all requests for a thing that wait now.
+    /// An [`Event::Published`] with this job number follows when the shadow service has all requests for a thing that wait now.
     pub fn after_shadow_requests(&mut self, thing: &str, job: u64) {
         let Some(queue) = self.shadow_queues.queue_of(thing) else {
             return self.settle_ack_now(AckTo::Node(job), ReasonCode::Success);

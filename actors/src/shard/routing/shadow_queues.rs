@@ -15,7 +15,7 @@ use crate::shard::durability::after_sync::AckTo;
 /// From this number of unanswered requests on, a queue may have only one. So the backlogs of some devices leave room for others.
 const CROWDED_REQUESTS: usize = 256;
 
-/// From this number of unanswered requests on, queues take turns. The number is below the size of the shadow hub's mailbox.
+/// From this number of unanswered requests on, queues take turns. The number is below the size of the shadow service's mailbox.
 const REQUESTS_AT_ONCE: usize = 768;
 
 /// Approximate memory of an entry, without topic and payload.

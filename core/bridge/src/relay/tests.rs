@@ -113,7 +113,7 @@ fn a_message_comes_in_and_the_broker_hears_of_it_after_this_node() {
 }
 
 #[test]
-fn what_this_node_refuses_is_not_acknowledged() {
+fn a_message_that_this_node_refuses_is_not_acknowledged() {
     let mut relay = relay(remote(), 10);
     relay.handle_remote(publish("far/b", QoS::AtLeastOnce, 3), 0);
     relay.handle_local(Packet::Puback(Ack::new(id(3), ReasonCode::QuotaExceeded)), 1);

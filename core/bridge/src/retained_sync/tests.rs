@@ -149,7 +149,7 @@ impl Pair {
 }
 
 #[test]
-fn what_changed_on_one_side_crosses_and_nothing_is_left_to_do_then() {
+fn a_message_changed_on_one_side_crosses_once() {
     let mut pair = Pair::new(Direction::Both, false);
     pair.link();
     pair.receive("far/lamp", "off");
@@ -169,7 +169,7 @@ fn what_changed_on_one_side_crosses_and_nothing_is_left_to_do_then() {
 }
 
 #[test]
-fn what_was_cleared_on_one_side_is_cleared_on_the_other() {
+fn a_message_cleared_on_one_side_is_cleared_on_the_other() {
     let mut pair = Pair::new(Direction::Both, false);
     pair.link();
     pair.receive("far/lamp", "off");
@@ -195,7 +195,7 @@ fn a_broker_that_lost_its_memory_gets_everything_again() {
 }
 
 #[test]
-fn what_a_broker_that_lost_its_memory_did_not_get_again_was_not_cleared_there() {
+fn a_message_that_a_restarted_broker_has_lost_does_not_count_as_cleared() {
     let mut pair = Pair::new(Direction::Both, false);
     pair.link();
     pair.receive("far/lamp", "off");
@@ -267,7 +267,7 @@ fn a_new_subscription_does_not_drop_the_queue_here() {
 }
 
 #[test]
-fn what_the_broker_never_had_was_not_cleared_there() {
+fn a_message_that_the_broker_never_had_does_not_count_as_cleared() {
     let mut pair = Pair::new(Direction::Both, false);
     pair.link();
     pair.send("near/secret", "1");
@@ -350,7 +350,7 @@ fn the_queue_of_the_loser_does_not_come_last() {
 }
 
 #[test]
-fn what_a_queue_brings_is_not_sent_twice() {
+fn a_queued_message_is_not_sent_twice() {
     let mut pair = Pair::new(Direction::Both, false);
     pair.link();
     pair.bridge.begin(true);

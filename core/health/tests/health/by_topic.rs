@@ -83,7 +83,7 @@ fn an_old_shadow_does_not_hide_the_one_topic_with_the_name_of_its_device() {
 }
 
 #[test]
-fn what_a_gateway_sends_for_other_devices_does_not_fail_the_check_of_its_shadow() {
+fn values_that_a_gateway_sends_for_other_devices_do_not_fail_its_own_check() {
     let mut node = freezer_with_shadow();
     assert_eq!(minutes(&mut node, 20, &[("other1", json!(-18)), ("other2", json!(5))]), NONE);
     assert!(notes(&node)[0].ends_with("t is 5 on home/freezer/other2"), "{:?}", notes(&node));

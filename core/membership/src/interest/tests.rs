@@ -48,7 +48,7 @@ fn a_peer_ends_up_with_what_we_want_also_in_many_frames() {
 }
 
 #[test]
-fn what_a_peer_wants_durably_outlives_a_list_that_breaks_off() {
+fn the_durable_filters_of_a_peer_outlive_an_incomplete_list() {
     let mut peer = PeerInterest::new(3);
     let before = vec![interest("a", true), interest("b", false), interest("c", true)];
     peer.apply(&PeerFrame::InterestAll(before)).expect("valid");

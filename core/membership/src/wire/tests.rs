@@ -233,7 +233,7 @@ fn the_payload_shares_the_bytes_of_the_frame() {
 }
 
 #[test]
-fn what_a_newer_node_says_is_skipped_and_another_protocol_is_not_read() {
+fn unknown_frames_are_skipped_and_another_protocol_is_rejected() {
     let newer = Header { kind: EVENT_ACK, version: 2, length: 1 };
     assert_eq!(decode_body(newer, &Bytes::from_static(&[1])), Ok(None));
     let unknown = Header { kind: 99, version: 1, length: 0 };

@@ -51,7 +51,7 @@ proptest! {
 
     /// The feed holds each key once, by its last change, and the counts match the entries.
     #[test]
-    fn what_changed_after_a_place_makes_an_older_copy_equal(writes in vec(some_write(), 0..40), cut in 0..40_usize) {
+    fn the_changes_after_a_position_make_an_older_copy_equal(writes in vec(some_write(), 0..40), cut in 0..40_usize) {
         let (mut map, mut older) = (Map::default(), Map::default());
         let mut seq = 0;
         for (n, (key, entry)) in writes.into_iter().enumerate() {
@@ -314,7 +314,7 @@ impl Cluster {
 }
 
 #[test]
-fn what_a_lost_copy_wrote_under_the_same_name_is_not_taken_for_its_own() {
+fn writes_of_a_lost_copy_with_the_same_name_are_not_taken_for_own_writes() {
     let mut own = OwnWrites::default();
     assert!(!own.wrote(Hlc(5)), "nothing was written: it is of an earlier copy");
     assert!(own.note(Hlc(10)) && !own.note(Hlc(12)));

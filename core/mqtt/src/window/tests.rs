@@ -56,7 +56,7 @@ fn the_client_sets_how_much_is_in_flight() {
 }
 
 #[test]
-fn what_was_in_flight_comes_again_first_with_the_same_id_and_dup() {
+fn deliveries_in_flight_come_again_first_with_the_same_id_and_dup() {
     let mut out = queue(1..4, QoS::AtLeastOnce);
     assert_eq!(sent(&mut out, 2).len(), 2);
     out.restart();
@@ -200,7 +200,7 @@ fn the_mark_is_the_first_place_that_was_not_sent() {
 }
 
 #[test]
-fn what_another_node_has_sent_comes_first_with_the_packet_id_it_had() {
+fn deliveries_that_another_node_has_sent_come_first_with_their_packet_ids() {
     let mut out = queue(200_000..200_003, QoS::ExactlyOnce);
     assert_eq!(sent(&mut out, 2), [(200_000, false), (200_001, false)]);
     out.restore(delivery(70_000, QoS::ExactlyOnce), SendProgress::Sent);

@@ -221,7 +221,7 @@ fn system_topics_need_a_rule_that_names_them_4_7_2() {
 }
 
 #[test]
-fn what_is_wrong_with_a_configuration_is_named_and_nothing_is_loaded() {
+fn mistakes_in_rules_are_named_and_nothing_is_loaded() {
     let bad =
         |rule: Rule| Acl::compile(&AclConfig { anonymous: false, rules: vec![rule] }).unwrap_err();
     assert!(matches!(
@@ -304,7 +304,7 @@ proptest! {
 
     /// Without denying rules, the filter of a matching rule is granted.
     #[test]
-    fn what_a_rule_allows_word_for_word_is_granted(filter in some_filter(), more in some_rules()) {
+    fn a_filter_that_a_rule_names_exactly_is_granted(filter in some_filter(), more in some_rules()) {
         let mut rules: Vec<Rule> = more.into_iter().filter(|rule| rule.effect == Effect::Allow).collect();
         rules.push(allow(Who::Everyone, Access::Read, &filter));
         prop_assert!(compile(false, rules).decide(&device("a"), Action::Read, &filter).allow);

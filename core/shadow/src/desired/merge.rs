@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use automerge::{Automerge, Change, ObjId, ROOT, ReadDoc};
 
 use super::{Desired, Logged, MERGED_CHANGES_MAX, Part, guarded};
-use crate::change::{WireChange, check_of, leaf_of};
-use crate::leaves::{Leaf, Write};
+use crate::change::{WireChange, check_of, field_of};
+use crate::fields::{Field, Write};
 use crate::mutations::{Mutation, is_active};
 use crate::section::Section;
 use crate::seen::{SeenWriter, WriterId};
@@ -115,11 +115,11 @@ impl Desired {
             .map(|it| Logged { check: check_of(it), operations: it.len(), seq })
             .collect();
         document.apply_changes(built).ok()?;
-        let mut leaves = values_of(&document)?;
-        leaves.extend_from_slice(&self.section.tombstones);
-        let (count, puts) = (leaves.len(), changes.iter().filter(|change| change.has_put()));
+        let mut fields = values_of(&document)?;
+        fields.extend_from_slice(&self.section.tombstones);
+        let (count, puts) = (fields.len(), changes.iter().filter(|change| change.has_put()));
         let next =
-            Section::new(leaves, puts.map(|it| SeenWriter::new(it.place.writer, it.dot().count)));
+            Section::new(fields, puts.map(|it| SeenWriter::new(it.place.writer, it.dot().count)));
         if next.iter().count() != count {
             return None; // two operations claim to be the same write
         }
@@ -156,16 +156,16 @@ impl Desired {
 }
 
 /// The values that no operation has replaced or deleted, rivals included.
-pub(super) fn values_of(document: &Automerge) -> Option<Vec<Leaf>> {
-    let mut leaves = Vec::new();
+pub(super) fn values_of(document: &Automerge) -> Option<Vec<Field>> {
+    let mut fields = Vec::new();
     for path in document.keys(ROOT) {
         for (value, id) in document.get_all(ROOT, path.as_str()).ok()? {
             let (automerge::Value::Scalar(value), ObjId::Id(counter, actor, _)) = (value, id)
             else {
                 return None;
             };
-            leaves.push(Leaf { op: counter.try_into().ok()?, ..leaf_of(&path, &value, &actor)? });
+            fields.push(Field { op: counter.try_into().ok()?, ..field_of(&path, &value, &actor)? });
         }
     }
-    Some(leaves)
+    Some(fields)
 }

@@ -31,7 +31,7 @@ fn two_nodes_that_wrote_apart_end_with_equal_heads() {
     write(&mut b, 2, 2, "d.color.g", Some("2"));
     exchange(&mut a, &mut b);
     assert_eq!((a.heads(), a.epoch()), (b.heads(), b.epoch()));
-    assert_eq!(a.leaves().state(), Some(serde_json::json!({"color": {"r": 1, "g": 2}})));
+    assert_eq!(a.fields().state(), Some(serde_json::json!({"color": {"r": 1, "g": 2}})));
 }
 
 #[test]
@@ -43,11 +43,11 @@ fn late_writes_survive_an_epoch_they_did_not_see() {
     write(&mut b, 2, 4, "d.n", Some("100"));
     exchange(&mut a, &mut b);
     assert_eq!((a.heads(), a.epoch()), (b.heads(), b.epoch()));
-    assert_eq!(b.leaves().state(), Some(serde_json::json!({"n": 8, "late": true})));
+    assert_eq!(b.fields().state(), Some(serde_json::json!({"n": 8, "late": true})));
 }
 
 #[test]
-fn equal_leaves_make_equal_epochs() {
+fn equal_fields_make_equal_epochs() {
     let (mut a, mut b) = (Desired::default(), Desired::default());
     write(&mut a, 1, 1, "d.x", Some("1"));
     exchange(&mut a, &mut b);
@@ -57,16 +57,16 @@ fn equal_leaves_make_equal_epochs() {
 }
 
 #[test]
-fn a_damaged_document_is_rebuilt_from_its_leaves() {
+fn a_damaged_document_is_rebuilt_from_its_fields() {
     let mut a = Desired::default();
     write(&mut a, 1, 1, "d.x", Some("1"));
     a.document = b"damaged".as_slice().into();
     let mut b = Desired::default();
     b.merge(&a.part_since(0).unwrap(), 1).expect("sound");
-    assert_eq!(b.leaves().state(), a.leaves().state(), "the leaves still travel");
+    assert_eq!(b.fields().state(), a.fields().state(), "the fields still travel");
     write(&mut a, 1, 2, "d.y", Some("2"));
     assert!(a.load().is_some());
-    assert_eq!(a.leaves().state(), Some(serde_json::json!({"x": 1, "y": 2})));
+    assert_eq!(a.fields().state(), Some(serde_json::json!({"x": 1, "y": 2})));
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn appended_changes_load_as_the_document_that_a_peer_builds_from_them() {
         assert!((1..=APPENDED_MAX).contains(&(chunks::split(&a.document).len() - 1)));
         assert_eq!(heads_of(&a.load().expect("it loads")), a.heads());
         assert_eq!(b.merge(&a.part_since(seq - 1).unwrap(), seq), Ok(Merged::Taken));
-        assert_eq!((b.heads(), b.leaves()), (a.heads(), a.leaves()));
+        assert_eq!((b.heads(), b.fields()), (a.heads(), a.fields()));
         assert_eq!(b.document, a.document, "the peer appends too");
     }
 }

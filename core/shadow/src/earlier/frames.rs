@@ -1,6 +1,6 @@
 //! The section `desired` in items of the formats 2 and 3: automerge changes, of which only the registers count.
 
-use crate::leaves::{LEAF_MEMORY, LEAVES_MAX, Leaf};
+use crate::fields::{FIELD_MEMORY, FIELDS_MAX, Field};
 use crate::pack::{Format, Packer, Unpacker};
 use crate::stamp::Stamp;
 use crate::wire::WireError;
@@ -15,7 +15,7 @@ const REPLACES_NONE: u8 = 1 << 3;
 
 impl Packer {
     /// Writes the registers as the base of an epoch below all others. The peer replays the winning ones into its own document.
-    pub fn desired_registers(&mut self, registers: &[Leaf]) {
+    pub fn desired_registers(&mut self, registers: &[Field]) {
         self.out.varint(0);
         if self.format == Format::HashesApart {
             self.out.varint(0);
@@ -24,14 +24,14 @@ impl Packer {
             self.hash(&[0; 32]);
         }
         self.out.byte(1);
-        self.leaves(registers.iter(), 0);
+        self.fields(registers.iter(), 0);
         self.out.fixed(&vec![0; registers.len()]); // none is dead
         self.out.varint(0); // no changes
     }
 }
 
 impl Unpacker<'_> {
-    pub fn desired_registers(&mut self) -> Result<Vec<Leaf>, WireError> {
+    pub fn desired_registers(&mut self) -> Result<Vec<Field>, WireError> {
         let _epoch = self.from.varint()?;
         if self.format == Format::HashesInPlace
             || self.from.number(self.bases, "base")? == self.bases
@@ -39,15 +39,15 @@ impl Unpacker<'_> {
             self.hash::<32>()?;
             self.bases += 1;
         }
-        let mut registers = if self.from.flag()? { self.leaves('d', 0)? } else { Vec::new() };
+        let mut registers = if self.from.flag()? { self.fields('d', 0)? } else { Vec::new() };
         for register in &mut registers {
             if self.from.flag()? {
                 register.value = None;
             }
         }
-        for _ in 0..self.from.count(LEAVES_MAX, 0)? {
+        for _ in 0..self.from.count(FIELDS_MAX, 0)? {
             self.skip_head_of_change()?;
-            let count = self.from.count(LEAVES_MAX, 2 * LEAF_MEMORY)?;
+            let count = self.from.count(FIELDS_MAX, 2 * FIELD_MEMORY)?;
             let first = if count > 0 { self.stamp(0)? } else { Stamp::default() };
             for _ in 0..count {
                 registers.push(self.put(first)?);
@@ -59,7 +59,7 @@ impl Unpacker<'_> {
     fn skip_head_of_change(&mut self) -> Result<(), WireError> {
         self.skip_actor()?;
         let (_seq, _start, _time) = (self.from.varint()?, self.from.varint()?, self.from.varint()?);
-        for _ in 0..self.from.count(LEAVES_MAX, 0)? {
+        for _ in 0..self.from.count(FIELDS_MAX, 0)? {
             match self.from.byte()? {
                 0 => _ = self.hash::<8>()?,
                 1 => {}
@@ -70,7 +70,7 @@ impl Unpacker<'_> {
         self.hash::<8>().map(drop)
     }
 
-    fn put(&mut self, first: Stamp) -> Result<Leaf, WireError> {
+    fn put(&mut self, first: Stamp) -> Result<Field, WireError> {
         let flags = self.from.byte()?;
         let has = |bit: u8| flags & bit != 0;
         let path = self.path('d')?;
@@ -79,12 +79,12 @@ impl Unpacker<'_> {
         if has(REPLACES_OWN) {
             self.from.varint()?;
         } else if !has(REPLACES_NONE) {
-            for _ in 0..self.from.count(LEAVES_MAX, 0)? {
+            for _ in 0..self.from.count(FIELDS_MAX, 0)? {
                 self.from.varint()?;
                 self.skip_actor()?;
             }
         }
-        Ok(Leaf::register(path, stamp.with_term(0), value.filter(|_| !has(DEAD))))
+        Ok(Field::register(path, stamp.with_term(0), value.filter(|_| !has(DEAD))))
     }
 
     fn skip_actor(&mut self) -> Result<(), WireError> {

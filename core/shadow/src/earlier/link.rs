@@ -9,13 +9,13 @@ use outpost_model::NodeId;
 
 use super::registers::tombstones_of_delete;
 use crate::document::Shadow;
-use crate::hub::Hub;
+use crate::fields::{EXISTS, Field, at};
 use crate::item::Item;
 use crate::key::ShadowKey;
-use crate::leaves::{EXISTS, Leaf, at};
 use crate::pack::Format;
 use crate::peer::Peer;
 use crate::section::Section;
+use crate::service::ShadowService;
 use crate::stamp::Stamp;
 
 /// Tombstones that wait for one peer of an earlier release. Further removals reach the peer two round trips later.
@@ -24,7 +24,7 @@ const OWED_BYTES_MAX: usize = 128 << 10;
 /// The tombstones for the next item of each shadow.
 #[derive(Debug, Clone, Default)]
 pub struct Owed {
-    tombstones: BTreeMap<ShadowKey, Vec<Leaf>>,
+    tombstones: BTreeMap<ShadowKey, Vec<Field>>,
     bytes: usize,
 }
 
@@ -34,13 +34,13 @@ impl Owed {
             if let (Some(registers), Some(owed)) =
                 (&mut item.registers, self.tombstones.remove(key))
             {
-                self.bytes -= owed.iter().map(Leaf::weight).sum::<usize>();
+                self.bytes -= owed.iter().map(Field::weight).sum::<usize>();
                 registers.extend(owed);
             }
         }
     }
 
-    fn add(&mut self, key: &ShadowKey, tombstones: impl Iterator<Item = Leaf>) {
+    fn add(&mut self, key: &ShadowKey, tombstones: impl Iterator<Item = Field>) {
         for tombstone in tombstones {
             if self.bytes < OWED_BYTES_MAX {
                 self.bytes += tombstone.weight();
@@ -62,7 +62,7 @@ impl Peer {
         }
         let mut registers = Vec::new();
         for section in shadow.sections() {
-            let is_new = |leaf: &Leaf| since == 0 || leaf.seq.max(section.whole_seq) > since;
+            let is_new = |field: &Field| since == 0 || field.seq.max(section.whole_seq) > since;
             registers
                 .extend(section.iter().filter(|it| is_new(it) && *it.path != *EXISTS).cloned());
         }
@@ -73,7 +73,7 @@ impl Peer {
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// Call this before a changed shadow is stored.
     pub(crate) fn owe_removals(&mut self, key: &ShadowKey, shadow: &Shadow) {
         if shadow.sections().iter().all(|section| section.whole_seq != shadow.seq) {
@@ -107,12 +107,12 @@ impl Hub {
 
 /// A tombstone for each of these values that the shadow neither holds nor overwrites.
 fn tombstones_for<'a>(
-    values: impl Iterator<Item = &'a Leaf>,
+    values: impl Iterator<Item = &'a Field>,
     shadow: &Shadow,
-) -> impl Iterator<Item = Leaf> {
-    let is_gone = |leaf: &&Leaf| {
-        let held = &shadow.sections()[usize::from(leaf.path.starts_with('r'))].values;
-        leaf.value.is_some() && held[at(held, &leaf.path)].iter().all(|it| it.stamp < leaf.stamp)
+) -> impl Iterator<Item = Field> {
+    let is_gone = |field: &&Field| {
+        let held = &shadow.sections()[usize::from(field.path.starts_with('r'))].values;
+        field.value.is_some() && held[at(held, &field.path)].iter().all(|it| it.stamp < field.stamp)
     };
-    values.filter(is_gone).map(Leaf::tombstone)
+    values.filter(is_gone).map(Field::tombstone)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::document::Shadow;
-use crate::leaves::{EXISTS, Leaf, ancestors, overlapping};
+use crate::fields::{EXISTS, Field, ancestors, overlapping};
 use crate::section::Section;
 use crate::seen::{Dot, SeenWriter, WriterId};
 use crate::stamp::Stamp;
@@ -12,7 +12,7 @@ use crate::stamp::Stamp;
 /// away for long may bring deleted keys back; higher: shadows with changing keys grow while such nodes write them.
 pub const TOMBSTONES_MAX: usize = 512;
 
-impl Leaf {
+impl Field {
     pub fn register(path: &str, stamp: Stamp, value: Option<&str>) -> Self {
         Self::new(path, stamp, Dot::of_register(stamp), value)
     }
@@ -35,9 +35,10 @@ impl Dot {
 
 impl Shadow {
     /// Merges the registers of both sections, and the stamp of the last delete. `true` when anything changed.
-    pub fn take_registers(&mut self, registers: &[Leaf], deleted: Stamp, seq: u64) -> bool {
+    pub fn take_registers(&mut self, registers: &[Field], deleted: Stamp, seq: u64) -> bool {
         let all = registers.iter().cloned().chain(tombstones_of_delete(deleted));
-        let (desired, reported): (Vec<Leaf>, _) = all.partition(|leaf| leaf.path.starts_with('d'));
+        let (desired, reported): (Vec<Field>, _) =
+            all.partition(|field| field.path.starts_with('d'));
         let before = self.marked_reports();
         let changed = self.reported.take_registers(reported, seq);
         self.note_changed_reports(before, self.touched.hlc);
@@ -49,35 +50,36 @@ impl Shadow {
 
 impl Section {
     /// `true` when anything changed.
-    pub fn take_registers(&mut self, registers: Vec<Leaf>, seq: u64) -> bool {
+    pub fn take_registers(&mut self, registers: Vec<Field>, seq: u64) -> bool {
         !registers.is_empty() && self.join(&Self::new(registers, []), seq)
     }
 
     /// Drops the values that a register removes, and the tombstones that are needless or too many.
     pub fn with_registers_applied(self) -> Self {
-        if !self.iter().any(Leaf::is_register) {
+        if !self.iter().any(Field::is_register) {
             return self;
         }
-        let mut registers: Vec<Leaf> = self.iter().filter(|it| it.is_register()).cloned().collect();
+        let mut registers: Vec<Field> =
+            self.iter().filter(|it| it.is_register()).cloned().collect();
         registers.sort_by(|a, b| a.path.cmp(&b.path).then(b.stamp.cmp(&a.stamp)));
         registers.dedup_by(|a, b| a.path == b.path);
         // A delete also removes the reports to a later home.
         let deleted =
             self.tombstones.iter().filter(|it| *it.path == *EXISTS).map(|it| it.stamp).max();
-        let is_removed = |leaf: &Leaf| {
-            let removes = |by: &Leaf| {
-                by.stamp > leaf.stamp
-                    || (by.stamp == leaf.stamp && by.value.is_none() && by.path == leaf.path)
+        let is_removed = |field: &Field| {
+            let removes = |by: &Field| {
+                by.stamp > field.stamp
+                    || (by.stamp == field.stamp && by.value.is_none() && by.path == field.path)
             };
-            Some(leaf.stamp.with_term(0)) <= deleted
-                || overlapping(&registers, &leaf.path).any(|at| removes(&registers[at]))
+            Some(field.stamp.with_term(0)) <= deleted
+                || overlapping(&registers, &field.path).any(|at| removes(&registers[at]))
         };
-        let (gone, mut leaves): (Vec<Leaf>, Vec<Leaf>) =
+        let (gone, mut fields): (Vec<Field>, Vec<Field>) =
             self.values.into_iter().partition(is_removed);
         let mut tombstones = self.tombstones;
-        tombstones.extend(gone.iter().filter(|it| it.is_register()).map(Leaf::tombstone));
+        tombstones.extend(gone.iter().filter(|it| it.is_register()).map(Field::tombstone));
         tombstones.retain(|tombstone| !self.seen.covers(tombstone));
-        drop_needless(&mut tombstones, &leaves);
+        drop_needless(&mut tombstones, &fields);
         let mut seen = self.seen;
         if let Some(too_many) = tombstones.len().checked_sub(TOMBSTONES_MAX) {
             tombstones.sort_by_key(|it| it.stamp.with_term(0));
@@ -87,22 +89,22 @@ impl Section {
             );
             tombstones.retain(|tombstone| !seen.covers(tombstone));
         }
-        leaves.append(&mut tombstones);
-        Self::new(leaves, seen.entries().iter().copied())
+        fields.append(&mut tombstones);
+        Self::new(fields, seen.entries().iter().copied())
     }
 
-    /// Completes the correction of stamps in a copy of this section's leaves, and returns what else counts as seen. An earlier
+    /// Completes the correction of stamps in a copy of this section's fields, and returns what else counts as seen. An earlier
     /// release knows a write only by its stamp, so the corrected times must count as seen when such a peer sends them back.
-    pub fn seen_after_correction(&self, leaves: &mut [Leaf]) -> Vec<SeenWriter> {
+    pub fn seen_after_correction(&self, fields: &mut [Field]) -> Vec<SeenWriter> {
         let mut times: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
-        for (leaf, _) in
-            leaves.iter_mut().zip(self.iter()).filter(|(new, old)| new.stamp != old.stamp)
+        for (field, _) in
+            fields.iter_mut().zip(self.iter()).filter(|(new, old)| new.stamp != old.stamp)
         {
-            let time = leaf.stamp.hlc.0;
-            if leaf.is_register() {
-                leaf.dot = Dot::of_register(leaf.stamp);
+            let time = field.stamp.hlc.0;
+            if field.is_register() {
+                field.dot = Dot::of_register(field.stamp);
             } else {
-                let (first, last) = times.entry(leaf.stamp.node).or_insert((time, time));
+                let (first, last) = times.entry(field.stamp.node).or_insert((time, time));
                 (*first, *last) = (time.min(*first), time.max(*last));
             }
         }
@@ -114,17 +116,17 @@ impl Section {
 }
 
 /// The tombstones that stand for a delete of the shadow, one for each section.
-pub(super) fn tombstones_of_delete(deleted: Stamp) -> impl Iterator<Item = Leaf> {
+pub(super) fn tombstones_of_delete(deleted: Stamp) -> impl Iterator<Item = Field> {
     let paths = ["d", EXISTS].into_iter().filter(move |_| deleted != Stamp::default());
-    paths.map(move |path| Leaf::register(path, deleted.with_term(0), None))
+    paths.map(move |path| Field::register(path, deleted.with_term(0), None))
 }
 
 /// A later register at or above the path of a tombstone removes all that the tombstone removes.
-fn drop_needless(tombstones: &mut Vec<Leaf>, values: &[Leaf]) {
+fn drop_needless(tombstones: &mut Vec<Field>, values: &[Field]) {
     let mut latest: BTreeMap<Box<str>, Stamp> = BTreeMap::new();
-    for leaf in tombstones.iter().chain(values).filter(|leaf| leaf.is_register()) {
-        let stamp = latest.entry(leaf.path.clone()).or_default();
-        *stamp = leaf.stamp.max(*stamp);
+    for field in tombstones.iter().chain(values).filter(|field| field.is_register()) {
+        let stamp = latest.entry(field.path.clone()).or_default();
+        *stamp = field.stamp.max(*stamp);
     }
     tombstones.retain(|tombstone| {
         let mut paths = ancestors(&tombstone.path).chain([&*tombstone.path]);

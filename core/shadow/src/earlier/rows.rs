@@ -3,7 +3,7 @@
 use super::registers::tombstones_of_delete;
 use crate::desired::{Desired, Epoch};
 use crate::document::Shadow;
-use crate::leaves::{LEAVES_MAX, Leaf};
+use crate::fields::{FIELDS_MAX, Field};
 use crate::section::Section;
 use crate::seen::Dot;
 use crate::stamp::Stamp;
@@ -18,10 +18,10 @@ impl Shadow {
         for (section, tombstone) in
             [&mut desired, &mut reported].into_iter().zip(tombstones_of_delete(self.deleted))
         {
-            section.push(Leaf { seq: self.seq, ..tombstone });
+            section.push(Field { seq: self.seq, ..tombstone });
         }
         self.reported = Section::new(reported, []).with_registers_applied();
-        if let Some(seq) = desired.iter().map(|leaf| leaf.seq).max() {
+        if let Some(seq) = desired.iter().map(|field| field.seq).max() {
             let section = Section::new(desired, []).with_registers_applied();
             self.desired = Desired::begin(Epoch::of(1, &section), section, seq);
         }
@@ -29,11 +29,11 @@ impl Shadow {
     }
 }
 
-fn registers(from: &mut Reader<'_>, root: char) -> Result<Vec<Leaf>, WireError> {
-    let count = from.count(LEAVES_MAX, size_of::<(Stamp, Dot)>())?;
+fn registers(from: &mut Reader<'_>, root: char) -> Result<Vec<Field>, WireError> {
+    let count = from.count(FIELDS_MAX, size_of::<(Stamp, Dot)>())?;
     let requests = (0..count).map(|_| from.stamp().map(|stamp| (stamp, Dot::of_register(stamp))));
     let requests = requests.collect::<Result<Vec<_>, _>>()?;
-    Section::decode_leaves(from, root, &requests)
+    Section::decode_fields(from, root, &requests)
 }
 
 /// The automerge document of these formats only repeats the registers.

@@ -1,4 +1,4 @@
-//! The encoding of both sections in an item: leaves, what was seen, and the changes of `desired`.
+//! The encoding of both sections in an item: fields, what was seen, and the changes of `desired`.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -8,7 +8,7 @@ use outpost_model::Hlc;
 use super::{Format, Packer, Unpacker, bits};
 use crate::change::{Operation, Place, WireChange};
 use crate::desired::{Epoch, GENESIS, MERGED_CHANGES_MAX, Part};
-use crate::leaves::{LEAF_MEMORY, LEAVES_MAX, Leaf, VALUE_BYTES_MAX, check_value, requests_of};
+use crate::fields::{FIELD_MEMORY, FIELDS_MAX, Field, VALUE_BYTES_MAX, check_value, requests_of};
 use crate::section::Section;
 use crate::section::delta::{Delta, LeftOut};
 use crate::seen::{Dot, SeenWriter, WriterId};
@@ -32,7 +32,7 @@ const OWN_DOT: u8 = 1 << 1;
 
 // Flags of a writer that was seen.
 const FLOOR: u8 = 1;
-/// The writer's count follows. Otherwise the count is that of the writer's last leaf in this section.
+/// The writer's count follows. Otherwise the count is that of the writer's last field in this section.
 const LAST: u8 = 1 << 1;
 /// The count of [`LeftOut`] follows.
 const NEEDS: u8 = 1 << 2;
@@ -46,9 +46,9 @@ const WHOLE: u8 = 1;
 const FIRST_EPOCH: u8 = 1 << 1;
 
 impl Packer {
-    /// The leaves of one request share their stamp.
-    pub fn leaves<'a>(&mut self, leaves: impl Iterator<Item = &'a Leaf> + Clone, term: u64) {
-        let requests = requests_of(leaves.clone());
+    /// The fields of one request share their stamp.
+    pub fn fields<'a>(&mut self, fields: impl Iterator<Item = &'a Field> + Clone, term: u64) {
+        let requests = requests_of(fields.clone());
         self.out.varint(requests.len() as u64);
         for (stamp, dot) in &requests {
             if self.format == Format::Sections {
@@ -57,18 +57,19 @@ impl Packer {
                 self.stamp(stamp, term);
             }
         }
-        self.out.varint(leaves.clone().count() as u64);
-        for leaf in leaves {
+        self.out.varint(fields.clone().count() as u64);
+        for field in fields {
             if requests.len() > 1 {
-                self.out.varint(requests.partition_point(|it| *it < (leaf.stamp, leaf.dot)) as u64);
+                self.out
+                    .varint(requests.partition_point(|it| *it < (field.stamp, field.dot)) as u64);
             }
-            self.path(&leaf.path);
-            self.out.optional(leaf.value.as_deref().map(str::as_bytes));
+            self.path(&field.path);
+            self.out.optional(field.value.as_deref().map(str::as_bytes));
         }
     }
 
     pub(super) fn section(&mut self, section: &Section, left_out: Option<&LeftOut>, term: u64) {
-        self.leaves(section.iter(), term);
+        self.fields(section.iter(), term);
         let (entries, lasts) = (section.seen.entries(), last_counts(section.iter()));
         let more = left_out.and_then(|left_out| left_out.writers);
         let flags = bits([(PARTIAL, left_out.is_some()), (MORE_WRITERS, more.is_some())]);
@@ -171,11 +172,11 @@ impl Packer {
 }
 
 impl<'a> Unpacker<'a> {
-    pub fn leaves(&mut self, root: char, term: u64) -> Result<Vec<Leaf>, WireError> {
-        let count = self.from.count(LEAVES_MAX, size_of::<(Stamp, Dot)>())?;
+    pub fn fields(&mut self, root: char, term: u64) -> Result<Vec<Field>, WireError> {
+        let count = self.from.count(FIELDS_MAX, size_of::<(Stamp, Dot)>())?;
         let requests = (0..count).map(|_| self.request(term)).collect::<Result<Vec<_>, _>>()?;
-        let count = self.from.count(LEAVES_MAX, LEAF_MEMORY)?;
-        let mut leaves = Vec::with_capacity(count);
+        let count = self.from.count(FIELDS_MAX, FIELD_MEMORY)?;
+        let mut fields = Vec::with_capacity(count);
         for _ in 0..count {
             let index = if requests.len() > 1 { self.from.varint()? as usize } else { 0 };
             let (stamp, dot) = *requests.get(index).ok_or(WireError::Range("stamp"))?;
@@ -183,14 +184,14 @@ impl<'a> Unpacker<'a> {
             let path = self.path(root)?;
             let value = self.value(path)?;
             let is_register = dot.start == 0 || value.is_none();
-            leaves.push(Leaf::new(
+            fields.push(Field::new(
                 path,
                 stamp,
                 if is_register { Dot::of_register(stamp) } else { dot },
                 value,
             ));
         }
-        Ok(leaves)
+        Ok(fields)
     }
 
     /// Reads the value for a path, and charges the memory of both.
@@ -201,10 +202,10 @@ impl<'a> Unpacker<'a> {
     }
 
     pub(super) fn section(&mut self, root: char, term: u64) -> Result<Delta, WireError> {
-        let leaves = self.leaves(root, term)?;
-        let head = self.from.number((LEAVES_MAX as u64) << 2, "number of writers")?;
+        let fields = self.fields(root, term)?;
+        let head = self.from.number((FIELDS_MAX as u64) << 2, "number of writers")?;
         let writers = (head as u8 & MORE_WRITERS != 0).then(|| self.hash()).transpose()?;
-        let (lasts, mut entries, mut counts) = (last_counts(leaves.iter()), Vec::new(), Vec::new());
+        let (lasts, mut entries, mut counts) = (last_counts(fields.iter()), Vec::new(), Vec::new());
         for _ in 0..head >> 2 {
             self.from.charge(2 * size_of::<SeenWriter>())?;
             let (writer, flags) = self.flagged_writer()?;
@@ -217,7 +218,7 @@ impl<'a> Unpacker<'a> {
             counts.push(count(NEEDS)?.unwrap_or(if has(NEEDS_LAST) { last } else { 0 }));
             entries.push(SeenWriter { is_floor: has(FLOOR), ..SeenWriter::new(writer, last) });
         }
-        let section = Section::new(leaves, entries.iter().copied());
+        let section = Section::new(fields, entries.iter().copied());
         if section.seen.entries() != entries {
             return Err(WireError::Range("order of writers"));
         }
@@ -255,7 +256,7 @@ impl<'a> Unpacker<'a> {
         for _ in 0..self.from.count(FAN_MAX, 80)? {
             deps.push((self.writer()?, self.counter()?.get()));
         }
-        let count = self.from.count(LEAVES_MAX, size_of::<Operation>())?;
+        let count = self.from.count(FIELDS_MAX, size_of::<Operation>())?;
         let operations: Vec<_> = (0..count).map(|_| self.operation()).collect::<Result<_, _>>()?;
         if count == 0
             || place.writer.start == 0
@@ -280,7 +281,7 @@ impl<'a> Unpacker<'a> {
             replaces.push((number >> 1, (number & 1 == 1).then(|| self.writer()).transpose()?));
         }
         let value = self.value(path)?;
-        // Text is stored about three times: here, in the rebuilt change, and in the leaf.
+        // Text is stored about three times: here, in the rebuilt change, and in the field.
         self.from.charge(2 * (path.len() + value.map_or(0, str::len)) + 96)?;
         Ok(Operation { write: (path.to_owned(), value.map(str::to_owned)), replaces })
     }
@@ -325,11 +326,11 @@ impl<'a> Unpacker<'a> {
     }
 }
 
-fn last_counts<'a>(leaves: impl Iterator<Item = &'a Leaf>) -> BTreeMap<WriterId, u64> {
+fn last_counts<'a>(fields: impl Iterator<Item = &'a Field>) -> BTreeMap<WriterId, u64> {
     let mut counts = BTreeMap::new();
-    for leaf in leaves {
-        let last = counts.entry(leaf.writer()).or_insert(0);
-        *last = leaf.dot.count.max(*last);
+    for field in fields {
+        let last = counts.entry(field.writer()).or_insert(0);
+        *last = field.dot.count.max(*last);
     }
     counts
 }

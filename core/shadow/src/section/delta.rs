@@ -7,7 +7,7 @@
 use sha2::{Digest, Sha256};
 
 use super::Section;
-use crate::leaves::{Leaf, at};
+use crate::fields::{Field, at};
 use crate::mutations::{Mutation, is_active};
 use crate::seen::{Seen, SeenWriter};
 
@@ -45,17 +45,17 @@ impl Section {
         let writers = digest_of(entries.iter().filter(|entry| !is_listed(entry)));
         let (mut values, mut counts) = (Vec::new(), vec![0; listed.entries().len()]);
         for rivals in self.values.chunk_by(|a, b| a.path == b.path) {
-            if rivals.iter().any(|leaf| leaf.seq > since) {
+            if rivals.iter().any(|field| field.seq > since) {
                 values.extend_from_slice(rivals);
                 continue;
             }
-            for leaf in rivals {
-                if let Some(place) = listed.position(leaf.writer()) {
-                    counts[place] = leaf.dot.count.max(counts[place]);
+            for field in rivals {
+                if let Some(place) = listed.position(field.writer()) {
+                    counts[place] = field.dot.count.max(counts[place]);
                 }
             }
         }
-        let tombstones: Vec<Leaf> =
+        let tombstones: Vec<Field> =
             self.tombstones.iter().filter(|it| it.seq > since).cloned().collect();
         let section = Self { values, seen: listed, tombstones, whole_seq: 0 };
         Some(Delta { section, left_out: Some(LeftOut { counts, writers }) })

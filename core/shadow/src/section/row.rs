@@ -3,8 +3,8 @@
 use outpost_model::Hlc;
 
 use super::Section;
-use crate::leaves::{
-    LEAF_MEMORY, LEAVES_MAX, Leaf, PATH_BYTES_MAX, VALUE_BYTES_MAX, check_path, check_value,
+use crate::fields::{
+    FIELD_MEMORY, FIELDS_MAX, Field, PATH_BYTES_MAX, VALUE_BYTES_MAX, check_path, check_value,
     requests_of,
 };
 use crate::seen::{Dot, Seen, SeenWriter, WriterId};
@@ -12,7 +12,7 @@ use crate::stamp::Stamp;
 use crate::wire::{Reader, WireError, Writer};
 
 impl Section {
-    /// The leaves of one request share the bytes of their stamp.
+    /// The fields of one request share the bytes of their stamp.
     pub fn encode(&self, out: &mut Writer) {
         out.varint(self.whole_seq);
         self.seen.encode(out);
@@ -30,11 +30,11 @@ impl Section {
             dot.encode(out, stamp.hlc);
         }
         out.varint(self.iter().count() as u64);
-        for leaf in self.iter() {
-            out.varint(requests.partition_point(|it| *it < (leaf.stamp, leaf.dot)) as u64);
-            out.bytes(leaf.path.as_bytes());
-            out.optional(leaf.value.as_deref().map(str::as_bytes));
-            out.varint(leaf.seq);
+        for field in self.iter() {
+            out.varint(requests.partition_point(|it| *it < (field.stamp, field.dot)) as u64);
+            out.bytes(field.path.as_bytes());
+            out.optional(field.value.as_deref().map(str::as_bytes));
+            out.varint(field.seq);
         }
     }
 
@@ -42,7 +42,7 @@ impl Section {
     pub fn decode(from: &mut Reader<'_>, root: char) -> Result<Self, WireError> {
         let (whole_seq, seen) = (from.varint()?, Seen::decode(from)?);
         let mut requests = Vec::new();
-        for _ in 0..from.count(LEAVES_MAX, size_of::<(Stamp, Dot)>())? {
+        for _ in 0..from.count(FIELDS_MAX, size_of::<(Stamp, Dot)>())? {
             let WriterId { node, start } =
                 match from.number(seen.entries().len() as u64, "writer")? {
                     0 => WriterId { node: from.u64()?, start: from.varint()? },
@@ -51,38 +51,38 @@ impl Section {
             let stamp = Stamp { term: from.varint()?, hlc: Hlc(from.u64()?), node };
             requests.push((stamp, Dot::decode(from, start, stamp.hlc)?));
         }
-        let leaves = Self::decode_leaves(from, root, &requests)?;
-        Ok(Self { seen, whole_seq, ..Self::new(leaves, []) })
+        let fields = Self::decode_fields(from, root, &requests)?;
+        Ok(Self { seen, whole_seq, ..Self::new(fields, []) })
     }
 
-    pub fn decode_leaves(
+    pub fn decode_fields(
         from: &mut Reader<'_>,
         root: char,
         requests: &[(Stamp, Dot)],
-    ) -> Result<Vec<Leaf>, WireError> {
-        let count = from.count(LEAVES_MAX, LEAF_MEMORY)?;
-        let mut leaves = Vec::with_capacity(count);
+    ) -> Result<Vec<Field>, WireError> {
+        let count = from.count(FIELDS_MAX, FIELD_MEMORY)?;
+        let mut fields = Vec::with_capacity(count);
         for _ in 0..count {
             let (stamp, dot) =
                 *requests.get(from.varint()? as usize).ok_or(WireError::Range("stamp"))?;
             let path = check_path(from.bytes(PATH_BYTES_MAX)?, root)?;
             let value = from.optional(VALUE_BYTES_MAX)?.map(check_value).transpose()?;
             from.charge(path.len() + value.map_or(0, str::len))?;
-            leaves.push(Leaf { seq: from.varint()?, ..Leaf::new(path, stamp, dot, value) });
+            fields.push(Field { seq: from.varint()?, ..Field::new(path, stamp, dot, value) });
         }
-        Ok(leaves)
+        Ok(fields)
     }
 
-    /// Writes what was seen and the selected leaves, in bytes that are equal on all nodes.
-    pub fn describe(&self, out: &mut Writer, is_selected: impl Fn(&Leaf) -> bool) {
+    /// Writes what was seen and the selected fields, in bytes that are equal on all nodes.
+    pub fn describe(&self, out: &mut Writer, is_selected: impl Fn(&Field) -> bool) {
         out.varint(self.seen.entries().len() as u64);
         self.seen.entries().iter().for_each(|entry| entry.encode(out));
-        for leaf in self.iter().filter(|leaf| is_selected(leaf)) {
-            out.bytes(leaf.path.as_bytes());
-            out.stamp(&leaf.stamp);
-            out.u64(leaf.dot.start);
-            leaf.dot.encode(out, leaf.stamp.hlc);
-            out.optional(leaf.value.as_deref().map(str::as_bytes));
+        for field in self.iter().filter(|field| is_selected(field)) {
+            out.bytes(field.path.as_bytes());
+            out.stamp(&field.stamp);
+            out.u64(field.dot.start);
+            field.dot.encode(out, field.stamp.hlc);
+            out.optional(field.value.as_deref().map(str::as_bytes));
         }
     }
 }
@@ -110,7 +110,7 @@ impl Seen {
 
     pub fn decode(from: &mut Reader<'_>) -> Result<Self, WireError> {
         let mut entries = Vec::new();
-        for _ in 0..from.count(LEAVES_MAX, size_of::<SeenWriter>())? {
+        for _ in 0..from.count(FIELDS_MAX, size_of::<SeenWriter>())? {
             let writer = WriterId { node: from.u64()?, start: from.u64()? };
             let last = writer.start.wrapping_add(from.varint()?);
             entries.push(SeenWriter { writer, last, is_floor: from.flag()?, seq: from.varint()? });

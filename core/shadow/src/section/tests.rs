@@ -72,7 +72,7 @@ fn ever_new_keys_and_starts_leave_nothing_behind() {
 #[test]
 fn more_registers_than_tombstones_stay_removed() {
     let register = |time| {
-        Leaf::register(&format!("r\u{1f}{time}"), Stamp::new(Hlc(time), NodeId(2)), Some("1"))
+        Field::register(&format!("r\u{1f}{time}"), Stamp::new(Hlc(time), NodeId(2)), Some("1"))
     };
     let absent = Section::new((1..700).map(register).collect(), []);
     let mut section = absent.clone();

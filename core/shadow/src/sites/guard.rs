@@ -7,10 +7,10 @@ use outpost_model::{Hlc, HlcClock, NodeId, Now};
 
 use crate::document::Shadow;
 use crate::event::Event;
-use crate::hub::{Hub, Output, PeerError};
 use crate::item::Item;
 use crate::key::ShadowKey;
 use crate::pack::{Format, pack_items, unpack_items};
+use crate::service::{Output, PeerError, ShadowService};
 use crate::sync::{FRAME_BYTES_AIM, FRAME_BYTES_MAX, ForwardedKind, Frame};
 use crate::wire::{MEMORY_BASE, Reader, WireError, Writer};
 
@@ -19,7 +19,7 @@ use crate::wire::{MEMORY_BASE, Reader, WireError, Writer};
 /// `outpost_shadows_frames_refused_total`
 pub const LEAF_STATE_BYTES_MAX: usize = 128 << 10;
 
-impl Hub {
+impl ShadowService {
     /// Removes from a frame what lies outside the share of its link. `false`: nothing of the frame is left.
     pub(crate) fn screen(&mut self, peer: NodeId, frame: &mut Frame) -> Result<bool, PeerError> {
         let Some(scope) = self.scope(peer) else { return Ok(true) };

@@ -6,7 +6,7 @@
 //! ```
 //! In this folder "hub" is the member that a leaf links to, and "leaf" is a site's node and no value of a document.
 //!
-//! The leaves of a hub are not among [`Hub::peers`], so nothing that counts or visits members meets a leaf. A call visits only
+//! The leaves of a hub are not among [`ShadowService::peers`], so nothing that counts or visits members meets a leaf. A call visits only
 //! the leaves that it has touched, see [`schedule`].
 
 mod guard;
@@ -23,9 +23,9 @@ use outpost_model::thing_owners::distinct_patterns;
 use outpost_model::{Hlc, NodeId, Now, Share, ThingOwners};
 
 use crate::document::Shadow;
-use crate::hub::Hub;
 use crate::key::ShadowKey;
 use crate::peer::Peer;
+use crate::service::ShadowService;
 use crate::version::SLOTS;
 use positions::Positions;
 pub(crate) use rows::{ROW_CURSORS, ROW_HUB, ROW_LEAF};
@@ -41,7 +41,7 @@ pub(crate) struct Sites {
     leaves: BTreeMap<NodeId, Site>,
     owners: ThingOwners,
     schedule: Schedule,
-    /// At a leaf: its hub, which is the only entry of [`Hub::peers`].
+    /// At a leaf: its hub, which is the only entry of [`ShadowService::peers`].
     uplink: Option<Uplink>,
 }
 
@@ -141,7 +141,7 @@ impl Sites {
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// A member, a leaf of this node, or the hub of this node.
     pub(crate) fn peer(&self, node: NodeId) -> Option<&Peer> {
         self.peers.get(&node).or_else(|| Some(&self.site(node)?.peer))

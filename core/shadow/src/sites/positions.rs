@@ -6,8 +6,8 @@
 
 use outpost_model::NodeId;
 
-use crate::hub::Hub;
 use crate::peer::{FeedRange, Greeting, Reading};
+use crate::service::ShadowService;
 use crate::sync::Frame;
 use crate::wire::{Reader, WireError, Writer};
 
@@ -76,7 +76,7 @@ impl Positions {
     }
 }
 
-impl Hub {
+impl ShadowService {
     /// The id of this node's feed, as this peer knows it.
     pub(crate) fn feed_id_for(&self, peer: NodeId) -> u64 {
         self.feed.id.wrapping_add(self.site(peer).map_or(0, |site| site.positions.salt)).max(1)

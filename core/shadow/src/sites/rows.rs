@@ -4,8 +4,8 @@ use outpost_model::share::{SHARE_THINGS_BYTES_MAX, SHARE_THINGS_MAX};
 use outpost_model::{NodeId, Share};
 
 use super::{Positions, Scope, Site, Uplink};
-use crate::hub::Hub;
 use crate::peer::Peer;
+use crate::service::ShadowService;
 use crate::wire::{Reader, WireError, Writer};
 
 /// At a leaf: its hub and its things.
@@ -18,7 +18,7 @@ pub(crate) const ROW_CURSORS: u8 = b'm';
 /// write the share again. Release 0.2.0 skips this row, like that of any unknown leaf.
 const OWN_CURSORS: NodeId = NodeId(u64::MAX);
 
-impl Hub {
+impl ShadowService {
     pub(crate) fn load_site_row(
         &mut self,
         kind: u8,

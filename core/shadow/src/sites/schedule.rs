@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use outpost_model::{NodeId, Now};
 
 use crate::feed::Made;
-use crate::hub::Hub;
+use crate::service::ShadowService;
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
@@ -17,7 +17,7 @@ pub(super) struct Schedule {
     timers: BTreeSet<(u64, NodeId)>,
 }
 
-impl Hub {
+impl ShadowService {
     /// Sends to each touched leaf as much as its window and pace allow. Sketches of leaves wait for no other sketch.
     pub(crate) fn send_to_leaves(&mut self, made: &mut Made) {
         while let Some(&leaf) = self.sites.schedule.touched.first() {

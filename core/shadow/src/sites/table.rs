@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use outpost_model::{NodeId, Now, Share};
 
 use super::{Scope, Site, things_of};
-use crate::hub::Hub;
 use crate::key::ShadowKey;
 use crate::lost_home::Takeover;
+use crate::service::ShadowService;
 
 /// A leaf with its hub and its share.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct LeafShare {
     pub share: Share,
 }
 
-impl Hub {
+impl ShadowService {
     /// Sets the leaves of all hubs, at a member. A leaf whose hub or `things` have changed counts as down, and its next link
     /// compares the share again. A leaf that is gone counts as forgotten.
     pub fn set_leaves(&mut self, leaves: &[LeafShare], now: Now) {
@@ -41,7 +41,7 @@ impl Hub {
         self.finish();
     }
 
-    /// Like [`Hub::peer_up`], for a peer whose certificate is that of a leaf. A leaf that is not this node's gets nothing.
+    /// Like [`ShadowService::peer_up`], for a peer whose certificate is that of a leaf. A leaf that is not this node's gets nothing.
     pub fn leaf_reached(&mut self, leaf: NodeId, now: Now) {
         if self.is_own_leaf(leaf) {
             self.peer_up(leaf, now);

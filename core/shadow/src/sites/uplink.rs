@@ -5,21 +5,21 @@ use outpost_model::{NodeId, Now, Share};
 use super::{LEAF_SLOT, Uplink, things_of};
 use crate::event::Event;
 use crate::home::Home;
-use crate::hub::{Hub, Output};
 use crate::key::ShadowKey;
 use crate::peer::Peer;
+use crate::service::{Output, ShadowService};
 use crate::version::{BLOCK, SLOT_BASE};
 
 /// Shadows dropped in one commit.
 const DROPPED_AT_ONCE: usize = 2_000;
 
-impl Hub {
+impl ShadowService {
     /// Makes this node a leaf of a hub, or (`None`) a member. When the hub or `things` change, the link counts as down, and
     /// the next link compares the share again.
     ///
     /// Shadows that leave the share are dropped without a record, unless they have writes that only this node holds. A
     /// former member drops the shadows outside the share, except those of its own devices.
-    pub fn set_hub(&mut self, hub: Option<(NodeId, &Share)>, now: Now) {
+    pub fn set_uplink(&mut self, hub: Option<(NodeId, &Share)>, now: Now) {
         self.mono_ms = now.mono_ms;
         let present = self.sites.uplink.as_ref().map(|up| (up.hub, up.scope.share.things_digest()));
         if present == hub.map(|(hub, share)| (hub, share.things_digest())) {

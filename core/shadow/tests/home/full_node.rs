@@ -15,7 +15,7 @@ fn thing(name: &str, n: usize) -> ShadowKey {
 fn crowded() -> Net {
     let mut net = Net::meshed(3, &Limits::default());
     let limits = Limits { shadows_max: 12, ..Limits::default() };
-    net.nodes[SMALL].hub.reconfigure(config(SMALL, &limits));
+    net.nodes[SMALL].service.reconfigure(config(SMALL, &limits));
     for n in 0..40 {
         let (status, body) = report(&mut net, 1 + n % 2, &thing("large", n), &json!({"n": n}));
         assert_eq!((status, &body["version"]), (200, &json!(1)), "{n}: {body}");
@@ -44,7 +44,7 @@ fn report(net: &mut Net, node: usize, key: &ShadowKey, values: &Value) -> (u16, 
 #[test]
 fn peers_leave_room_for_the_nodes_own_devices() {
     let mut net = crowded();
-    let stats = net.nodes[SMALL].hub.stats();
+    let stats = net.nodes[SMALL].service.stats();
     assert!(stats.shadows == 9 && stats.not_stored >= 31, "{stats:?}");
     for n in 0..3 {
         for version in 1..3 {
@@ -57,7 +57,7 @@ fn peers_leave_room_for_the_nodes_own_devices() {
         assert_eq!(report(&mut net, SMALL, &thing("own", n), &json!({"v": 1})).0, 429);
         assert_eq!(report(&mut net, 1, &thing("later", n), &json!({"v": 1})).1["version"], 1);
     }
-    assert_eq!(net.nodes[SMALL].hub.stats().records, 12);
+    assert_eq!(net.nodes[SMALL].service.stats().records, 12);
     for (name, status) in [("large", 503), ("none", 404)] {
         assert_eq!(answer(&mut net, SMALL, &thing(name, 38), RequestKind::Get, "").0, status);
     }
@@ -81,7 +81,7 @@ fn a_full_node_fetches_the_shadow_that_its_device_asks_for() {
 fn a_home_that_is_handed_to_a_full_node_arrives_whole() {
     let mut net = crowded();
     let (key, small, now) = (thing("large", 38), net.nodes[SMALL].id, net.now(1));
-    net.nodes[1].hub.set_home(key.clone(), small, now);
+    net.nodes[1].service.set_home(key.clone(), small, now);
     net.drain(1);
     net.settle();
     assert_eq!(net.state(SMALL, &key), (json!({"reported": {"n": 38}}), 1));
@@ -100,7 +100,7 @@ fn a_shadow_that_was_left_out_is_not_absent_when_the_peers_do_not_answer() {
         }
         while net.sync_one(SMALL) {}
         assert_eq!(net.nodes[SMALL].replies.pop().map(|(_, status, _)| status), Some(503));
-        assert!(net.nodes[SMALL].hub.is_unknown(&thing("large", 38)));
+        assert!(net.nodes[SMALL].service.is_unknown(&thing("large", 38)));
     }
 }
 
@@ -113,11 +113,11 @@ fn deleted_shadows_take_no_room_and_the_oldest_are_forgotten() {
             assert_eq!(status, 200, "{n}: {body}");
             assert!(net.document(nodes - 1, &thing("job", n)).is_some(), "{n}");
             assert_eq!(answer(&mut net, 0, &thing("job", n), RequestKind::Delete, "").0, 200);
-            assert!(net.nodes[0].hub.stats().records <= 24);
+            assert!(net.nodes[0].service.stats().records <= 24);
         }
         assert_eq!(report(&mut net, 0, &thing("job", 99), &json!({"n": 0})).1["version"], 3);
         assert_eq!(report(&mut net, 0, &thing("job", 0), &json!({"n": 0})).1["version"], 1);
-        assert!(net.nodes[0].hub.stats().deleted_forgotten >= 88);
+        assert!(net.nodes[0].service.stats().deleted_forgotten >= 88);
     }
 }
 

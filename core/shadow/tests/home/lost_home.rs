@@ -19,7 +19,7 @@ fn without_the_home(nodes: usize, rules: &Rules) -> Net {
 
 fn forget(net: &mut Net, at: usize, node: usize) {
     let (id, now) = (net.nodes[node].id, net.now(at));
-    net.nodes[at].hub.forget_peer(id, now);
+    net.nodes[at].service.forget_peer(id, now);
     net.drain(at);
     net.settle();
 }
@@ -177,7 +177,7 @@ fn a_node_that_is_forgotten_with_a_link_is_gone_when_the_link_closes() {
 
 fn leave(net: &mut Net, to: usize) -> ShadowsLeft {
     let (to, now) = (net.nodes[to].id, net.now(LOST));
-    let left = net.nodes[LOST].hub.leave(Some(to), now);
+    let left = net.nodes[LOST].service.leave(Some(to), now);
     net.drain(LOST);
     left
 }

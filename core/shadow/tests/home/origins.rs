@@ -55,7 +55,7 @@ fn a_change_of_an_older_release_is_served_by_each_node() {
     net.settle();
     assert_eq!(net.nodes[0].origins, [ChangeOrigin::Apart(net.nodes[1].id)]);
     let (peer, now) = (net.nodes[1].id, net.now(0));
-    net.nodes[0].hub.catch_up(peer, 7, now);
+    net.nodes[0].service.catch_up(peer, 7, now);
     net.drain(0);
     while net.sync_one(0) {}
     assert!(net.wire[&(0, 1)].is_empty(), "it would refuse the frame");
@@ -73,7 +73,7 @@ fn a_node_has_caught_up_only_after_the_whole_backlog() {
     net.deliver_one(1, 0);
     while net.sync_one(0) {}
     let (peer, now) = (net.nodes[1].id, net.now(0));
-    net.nodes[0].hub.catch_up(peer, 7, now);
+    net.nodes[0].service.catch_up(peer, 7, now);
     net.drain(0);
     while !net.nodes[0].events.contains(&Event::CaughtUp { peer, number: 7 }) {
         assert!(

@@ -1,7 +1,7 @@
 //! Frames of a peer that knows the format and all checksums: valid ones, with bytes flipped, removed, repeated and
 //! spliced before packing. The hashes of their changes count as valid.
 //!
-//! A hub accepts or rejects such a frame. It never panics, allocates at most 4 MB and four times the frame, and after
+//! A service accepts or rejects such a frame. It never panics, allocates at most 4 MB and four times the frame, and after
 //! a rejection it is unchanged.
 //!
 //! `SHADOW_FRAMES=1000000 cargo unit outpost-shadow --lib hostile -- --nocapture` tries a million.
@@ -54,12 +54,12 @@ fn attack(seed: u64, count: usize) -> Seen {
     for round in 0..count {
         let frame = damaged(&frames, &mut rng);
         let (now, peer) = (net.now(0), net.nodes[1].id);
-        let hub = &mut net.nodes[0].hub;
-        let before = hub.fingerprint();
+        let service = &mut net.nodes[0].service;
+        let before = service.fingerprint();
         crate::schedules::QUIET.set(true);
         meter::reset();
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            hub.handle_peer_frame(peer, &frame, now)
+            service.handle_peer_frame(peer, &frame, now)
         }));
         let (largest, most) = meter::read();
         crate::schedules::QUIET.set(false);
@@ -73,10 +73,10 @@ fn attack(seed: u64, count: usize) -> Seen {
             Err(error) => {
                 seen.refused += 1;
                 seen.caught += u64::from(error.to_string().contains("automerge"));
-                assert_eq!(hub.fingerprint(), before, "frame {round} of {seed}: {error}");
+                assert_eq!(service.fingerprint(), before, "frame {round} of {seed}: {error}");
             }
         }
-        while hub.poll_effect().is_some() {}
+        while service.poll_effect().is_some() {}
         if round % 500 == 499 {
             net = victim();
         }

@@ -1,4 +1,4 @@
-//! The judge's view of a hub of any release.
+//! The judge's view of a service of any release.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 pub type Disk = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Starts a hub with a node's id, a random number and a disk.
+/// Starts a service with a node's id, a random number and a disk.
 pub type Start = fn(NodeId, u64, &Disk) -> Box<dyn Replica>;
 
 pub enum Input<'a> {
@@ -21,7 +21,7 @@ pub enum Input<'a> {
     Tick,
     /// Each leaf with its hub and its share.
     Leaves(&'a [(NodeId, NodeId, Share)]),
-    Hub(NodeId, &'a Share),
+    Uplink(NodeId, &'a Share),
 }
 
 pub enum Seen {
@@ -49,41 +49,48 @@ macro_rules! start_of {
         use outpost_model::{Hlc, Now};
         use serde_json::Value;
         use $crate::judge::replica::{Disk, Input, Replica, Seen};
-        use $release::{Effect, Event, Hub, HubConfig, LeafShare, Limits, Output, PeerError};
+        use $release::{
+            Effect, Event, LeafShare, Limits, Output, PeerError, ShadowConfig, ShadowService,
+        };
         use $release::{RequestKind, Rules, ShadowKey};
 
-        struct Running(Hub);
+        struct Running(ShadowService);
 
         impl Replica for Running {
             fn handle(&mut self, input: Input<'_>, now: Now, disk: &mut Disk) -> Vec<Seen> {
-                let (hub, mut seen) = (&mut self.0, Vec::new());
+                let (service, mut seen) = (&mut self.0, Vec::new());
                 match input {
                     Input::Request(thing, body) => {
                         let kind =
                             body.as_ref().map_or(RequestKind::Delete, |_| RequestKind::Update);
                         let (key, body) = (ShadowKey::classic(thing), body.unwrap_or_default());
-                        hub.handle_request(key, kind, body.as_bytes(), 0, None, now);
+                        service.handle_request(key, kind, body.as_bytes(), 0, None, now);
                     }
-                    Input::DeviceHere(thing) => hub.device_here(&ShadowKey::classic(thing), now),
+                    Input::DeviceHere(thing) => {
+                        service.device_here(&ShadowKey::classic(thing), now)
+                    }
                     Input::Up(peer, ms) => {
-                        hub.peer_up(peer, now);
-                        hub.peer_clock(peer, ms, now);
+                        service.peer_up(peer, now);
+                        service.peer_clock(peer, ms, now);
                     }
-                    Input::Down(peer) => hub.peer_down(peer, now),
-                    Input::Frame(peer, frame) => match hub.handle_peer_frame(peer, frame, now) {
-                        Err(PeerError::Clock { .. }) => seen.push(Seen::LinksEnd),
-                        Err(error) => seen.push(Seen::Refused(error.to_string())),
-                        Ok(()) => {}
-                    },
-                    Input::Tick => hub.handle_tick(now),
+                    Input::Down(peer) => service.peer_down(peer, now),
+                    Input::Frame(peer, frame) => {
+                        match service.handle_peer_frame(peer, frame, now) {
+                            Err(PeerError::Clock { .. }) => seen.push(Seen::LinksEnd),
+                            Err(error) => seen.push(Seen::Refused(error.to_string())),
+                            Ok(()) => {}
+                        }
+                    }
+                    Input::Tick => service.handle_tick(now),
                     Input::Leaves(table) => {
                         let entry = |(leaf, hub, share)| LeafShare { leaf, hub, share };
-                        hub.set_leaves(&table.iter().cloned().map(entry).collect::<Vec<_>>(), now);
+                        service
+                            .set_leaves(&table.iter().cloned().map(entry).collect::<Vec<_>>(), now);
                     }
-                    Input::Hub(id, share) => hub.set_hub(Some((id, share)), now),
+                    Input::Uplink(id, share) => service.set_uplink(Some((id, share)), now),
                 }
                 let (mut outputs, mut token) = (Vec::new(), None);
-                while let Some(effect) = hub.poll_effect() {
+                while let Some(effect) = service.poll_effect() {
                     match effect {
                         Effect::Now(output) => outputs.push(output),
                         Effect::Commit { rows, then, .. } => {
@@ -128,16 +135,17 @@ macro_rules! start_of {
         |node, incarnation, disk| {
             // Some starts end an epoch after two changes, others hardly ever.
             let rebase_changes = [2, 5, 64][(incarnation % 3) as usize];
-            let config = HubConfig {
+            let config = ShadowConfig {
                 node,
                 node_name: node.to_string(),
                 limits: Limits { rebase_changes, ..Limits::default() },
                 hlc_ahead_ms_max: 60_000,
                 rules: Rules::default(),
             };
-            let mut hub = Hub::new(config, incarnation, Hlc::default());
-            disk.iter().for_each(|(key, row)| hub.load_row(key, row).expect("a row is readable"));
-            Box::new(Running(hub))
+            let mut service = ShadowService::new(config, incarnation, Hlc::default());
+            disk.iter()
+                .for_each(|(key, row)| service.load_row(key, row).expect("a row is readable"));
+            Box::new(Running(service))
         }
     }};
 }

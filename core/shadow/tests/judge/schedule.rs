@@ -1,4 +1,4 @@
-//! One random schedule: two leaves and two or three members, with cuts, changes of hub, nulls, deletes, restarts, restored and
+//! One random schedule: two leaves and two or three members, with cuts, changes of service, nulls, deletes, restarts, restored and
 //! empty disks, long absences and wrong clocks.
 
 use outpost_model::Share;
@@ -25,13 +25,14 @@ struct Schedule {
     world: World,
     releases: Releases,
     dice: u64,
-    hubs: [usize; 2],
+    services: [usize; 2],
     backups: Vec<(usize, Disk, Known)>,
 }
 
 pub fn run(seed: u64, releases: Releases) -> Verdict {
     let world = World { now_ms: 1_790_000_000_000, ..World::default() };
-    let mut schedule = Schedule { world, releases, dice: seed, hubs: [2, 3], backups: Vec::new() };
+    let mut schedule =
+        Schedule { world, releases, dice: seed, services: [2, 3], backups: Vec::new() };
     schedule.begin();
     let is_silent = (0..STEPS).all(|_| schedule.step()) && schedule.heal();
     let mut verdict = Verdict::default();
@@ -80,7 +81,7 @@ impl Schedule {
             84..88 => self.connect_all(),
             88..93 => {
                 self.world.isolate(thing);
-                self.hubs[thing] = 2 + self.below(self.world.nodes.len() - 2);
+                self.services[thing] = 2 + self.below(self.world.nodes.len() - 2);
                 self.set_shares();
             }
             93..98 => self.upgrade(node),
@@ -196,10 +197,10 @@ impl Schedule {
     fn set_shares(&mut self) {
         let table = [0, 1].map(|leaf| {
             let share = Share::new(Vec::new(), Vec::new(), vec![THINGS[leaf].to_owned()]);
-            (id(leaf), id(self.hubs[leaf]), share.unwrap())
+            (id(leaf), id(self.services[leaf]), share.unwrap())
         });
         for node in 0..self.world.nodes.len() {
-            let as_leaf = table.get(node).map(|(_, hub, share)| Input::Hub(*hub, share));
+            let as_leaf = table.get(node).map(|(_, service, share)| Input::Uplink(*service, share));
             self.world.handle(node, as_leaf.unwrap_or(Input::Leaves(&table)));
         }
     }
@@ -210,7 +211,7 @@ impl Schedule {
 
     fn links(&self) -> Vec<(usize, usize)> {
         let members = (2..self.world.nodes.len()).flat_map(|b| (2..b).map(move |a| (a, b)));
-        members.chain(self.hubs.into_iter().enumerate()).collect()
+        members.chain(self.services.into_iter().enumerate()).collect()
     }
 
     fn below(&mut self, limit: usize) -> usize {

@@ -18,7 +18,7 @@ fn the_forecast_is_what_the_update_then_does() {
     for (first, second) in changes.iter().flat_map(|a| changes.iter().map(move |b| (a, b))) {
         let mut net = Net::new(1, &limits);
         desire(&mut net, 0, "pump", first);
-        let (hub, before) = (&net.nodes[0].hub, net.state(0, &key).0);
+        let (hub, before) = (&net.nodes[0].service, net.state(0, &key).0);
         let body = json!({"state": {"desired": second}}).to_string();
         let forecast = match hub.forecast(&key, &hub.check_update(body.as_bytes()).unwrap()) {
             Forecast::Refused(reject) => (reject.code, false),
@@ -81,8 +81,8 @@ fn an_absent_member_lacks_what_was_written_since_its_last_frame() {
     assert_eq!(["early", "late"].map(|key| has(&net, 0, 1, key)), [Some(true), Some(false)]);
     let key = ShadowKey::classic("a-1");
     let at_the_site = |below| {
-        let writes = net.nodes[0].hub.open_delta(&key, below, None).unwrap().writes;
-        net.nodes[1].hub.site_has(net.nodes[1].id, &key, &writes)
+        let writes = net.nodes[0].service.open_delta(&key, below, None).unwrap().writes;
+        net.nodes[1].service.site_has(net.nodes[1].id, &key, &writes)
     };
     assert_eq!(["early", "late"].map(at_the_site), [Some(true), Some(false)]);
 }
@@ -94,5 +94,5 @@ fn desire(net: &mut Net, node: usize, thing: &str, desired: &Value) {
 
 fn has(net: &Net, at: usize, site: usize, below: &str) -> Option<bool> {
     let (key, site) = (ShadowKey::classic("a-1"), Some(net.nodes[site].id));
-    net.nodes[at].hub.open_delta(&key, below, site).expect("it is desired").site_has
+    net.nodes[at].service.open_delta(&key, below, site).expect("it is desired").site_has
 }

@@ -56,9 +56,9 @@ fn waiting_messages_are_bounded_and_odd_ones_are_dropped() {
         arrive(&mut net, &topic, &odd);
     }
     (0..5).for_each(|_| arrive(&mut net, &topic, &json!("x".repeat(1_000_000))));
-    assert_eq!(net.nodes[A].hub.stats().outdated, 1);
+    assert_eq!(net.nodes[A].service.stats().outdated, 1);
     assert_eq!(heal(&mut net, false), []);
-    assert_eq!(net.nodes[A].hub.stats().outdated, 8);
+    assert_eq!(net.nodes[A].service.stats().outdated, 8);
 }
 
 fn lamp() -> ShadowKey {
@@ -93,7 +93,7 @@ fn heal(net: &mut Net, is_early: bool) -> Vec<(String, Value)> {
 
 fn arrive(net: &mut Net, topic: &str, message: &Value) {
     let now = net.now(A);
-    net.nodes[A].hub.handle_foreign("a-lamp", topic, message.to_string().as_bytes(), now);
+    net.nodes[A].service.handle_foreign("a-lamp", topic, message.to_string().as_bytes(), now);
     net.drain(A);
 }
 

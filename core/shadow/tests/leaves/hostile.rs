@@ -12,7 +12,7 @@ fn changes_and_requests_outside_the_share_are_dropped_and_reported() {
     let mut net = fleet(&Limits::default(), &Rules::default());
     report(&mut net, B, "b-1", 1);
     let (hub, now) = (net.nodes[HUB].id, net.now(A));
-    net.nodes[A].hub.set_hub(Some((hub, &share(&["*"]))), now);
+    net.nodes[A].service.set_uplink(Some((hub, &share(&["*"]))), now);
     relink(&mut net, A);
     report(&mut net, A, "b-1", 2);
     report(&mut net, A, "office", 2);
@@ -23,14 +23,14 @@ fn changes_and_requests_outside_the_share_are_dropped_and_reported() {
     net.settle();
     assert_eq!(things(&net, MEMBER), ["a-1", "b-1"]);
     assert_eq!([HUB, B].map(|node| reported(&net, node, "b-1")), [json!(1), json!(1)]);
-    let dropped = net.nodes[HUB].hub.stats().outside_share;
+    let dropped = net.nodes[HUB].service.stats().outside_share;
     assert!(dropped >= 2);
     let leaf = net.nodes[A].id;
     let what = r#"a change of the shadow of thing "office""#.to_owned();
     assert!(net.nodes[HUB].events.contains(&Event::OutsideShare { leaf, what }));
     relink(&mut net, A);
     assert_eq!(
-        net.nodes[HUB].hub.stats().outside_share,
+        net.nodes[HUB].service.stats().outside_share,
         dropped,
         "the leaf's position has advanced"
     );
@@ -47,7 +47,7 @@ fn a_leaf_whose_clock_is_ahead_moves_no_clock_and_later_writes_still_win() {
     assert_eq!(reported(&net, MEMBER, "a-1"), json!(1), "a member that is behind takes the change");
     net.crash(HUB);
     for node in [HUB, MEMBER] {
-        assert!(net.nodes[node].hub.hlc_floor().ms() < net.now_ms + 1_000);
+        assert!(net.nodes[node].service.hlc_floor().ms() < net.now_ms + 1_000);
     }
     report(&mut net, HUB, "a-1", 2);
     relink(&mut net, A);
@@ -56,8 +56,8 @@ fn a_leaf_whose_clock_is_ahead_moves_no_clock_and_later_writes_still_win() {
     let (leaf, now) = (net.nodes[A].id, net.now(HUB));
     net.nodes[HUB].skew_ms = -7_200_000;
     let wrong = net.now(HUB);
-    net.nodes[HUB].hub.peer_clock(leaf, wrong.wall_ms, wrong);
-    assert_eq!(net.nodes[HUB].hub.time_ms(wrong), now.wall_ms, "a leaf confirms no wall clock");
+    net.nodes[HUB].service.peer_clock(leaf, wrong.wall_ms, wrong);
+    assert_eq!(net.nodes[HUB].service.time_ms(wrong), now.wall_ms, "a leaf confirms no wall clock");
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn a_leaf_that_claims_a_later_position_restarts_only_its_own() {
     relink(&mut net, A);
     assert_eq!(reported(&net, HUB, "a-1"), json!(4));
     assert!(!net.nodes[HUB].events.contains(&Event::FeedRestarted));
-    assert!(net.nodes[HUB].hub.home(&ShadowKey::classic("office")).unwrap().sure);
+    assert!(net.nodes[HUB].service.home(&ShadowKey::classic("office")).unwrap().sure);
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_leaf_fills_only_its_own_room() {
     (0..5).for_each(|number| report(&mut net, A, &format!("a-{number}"), 1));
     report(&mut net, B, "b-1", 1);
     assert_eq!(things(&net, MEMBER), ["a-0", "a-1", "a-2", "b-1"]);
-    assert_eq!(net.nodes[HUB].hub.stats().leaf_not_stored, 2);
+    assert_eq!(net.nodes[HUB].service.stats().leaf_not_stored, 2);
     net.set_limits(&Limits::default());
     net.crash(HUB);
     relink(&mut net, A);
@@ -125,13 +125,13 @@ fn arbitrary_frames_change_nothing_outside_the_share() {
     let mut net = fleet(&Limits::default(), &Rules::default());
     report(&mut net, HUB, "lamp", 1);
     report(&mut net, B, "b-1", 1);
-    let state = |net: &Net| (net.nodes[HUB].hub.fingerprint(), net.nodes[HUB].hub.hlc_floor());
+    let state = |net: &Net| (net.nodes[HUB].service.fingerprint(), net.nodes[HUB].service.hlc_floor());
     let (before, mut rng) = (state(&net), Rng(32));
     net.cut(HUB, A);
     let (leaf, now) = (net.nodes[A].id, net.now(HUB));
     for round in 0..4_000 {
         if round % 50 == 0 {
-            net.nodes[HUB].hub.leaf_reached(leaf, now);
+            net.nodes[HUB].service.leaf_reached(leaf, now);
         }
         let frame = if round % 2 == 0 {
             damaged(&frames, &mut rng)
@@ -141,7 +141,7 @@ fn arbitrary_frames_change_nothing_outside_the_share() {
         let _ = take(&mut net, &frame);
         net.settle();
     }
-    assert!(net.nodes[HUB].hub.stats().outside_share > 500);
+    assert!(net.nodes[HUB].service.stats().outside_share > 500);
     assert_eq!(state(&net), before);
     assert!(!net.nodes[HUB].events.iter().any(|event| {
         matches!(event, Event::FeedRestarted | Event::CaughtUp { .. } | Event::SetBack { .. })
@@ -153,14 +153,14 @@ fn a_leaf_that_is_not_in_the_table_gets_no_frame() {
     let mut net = Net::new(3, &Limits::default());
     report(&mut net, HUB, "office", 1);
     let (leaf, now) = (net.nodes[A].id, net.now(HUB));
-    net.nodes[HUB].hub.leaf_reached(leaf, now);
-    assert_eq!(net.nodes[HUB].hub.stats().frames_sent, 0);
+    net.nodes[HUB].service.leaf_reached(leaf, now);
+    assert_eq!(net.nodes[HUB].service.stats().frames_sent, 0);
 }
 
 /// The hub takes a frame from leaf A.
 fn take(net: &mut Net, frame: &[u8]) -> Result<(), PeerError> {
     let (leaf, now) = (net.nodes[A].id, net.now(HUB));
-    let taken = net.nodes[HUB].hub.handle_peer_frame(leaf, frame, now);
+    let taken = net.nodes[HUB].service.handle_peer_frame(leaf, frame, now);
     net.drain(HUB);
     taken
 }

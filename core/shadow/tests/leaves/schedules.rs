@@ -115,8 +115,8 @@ fn run(seed: u64, faults: Faults) -> usize {
 
 fn check_convergence(net: &Net, shares: &[Vec<&str>; 2], seed: u64) {
     assert_eq!(
-        net.nodes[HUB].hub.fingerprint(),
-        net.nodes[MEMBER].hub.fingerprint(),
+        net.nodes[HUB].service.fingerprint(),
+        net.nodes[MEMBER].service.fingerprint(),
         "seed {seed}"
     );
     for (leaf, things) in [A, B].into_iter().zip(shares) {

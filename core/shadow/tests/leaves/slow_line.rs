@@ -13,8 +13,8 @@ fn a_command_runs_once_and_goes_to_the_home_only_if_the_answer_can_come_in_time(
     for (rtt_ms, forwarded) in [(2_200, 0), (600, 1)] {
         let (leaf, now) = (net.nodes[A].id, net.now(HUB));
         let quality = LinkQuality { rtt_ms, sent: 100, lost: 0, window_bytes: 64 << 10 };
-        net.nodes[HUB].hub.handle_link_quality(leaf, quality, now);
-        assert_eq!(net.nodes[HUB].hub.links_to_measure().any(|it| it == leaf), forwarded == 0);
+        net.nodes[HUB].service.handle_link_quality(leaf, quality, now);
+        assert_eq!(net.nodes[HUB].service.links_to_measure().any(|it| it == leaf), forwarded == 0);
 
         net.update(HUB, &door, &json!({"state": {"desired": {"open": true}}}));
         net.now_ms += rtt_ms / 2;
@@ -25,6 +25,6 @@ fn a_command_runs_once_and_goes_to_the_home_only_if_the_answer_can_come_in_time(
         net.settle();
         assert_eq!(net.take_published(A, "update/delta").len(), 1, "{rtt_ms} ms");
         assert_eq!(net.state(HUB, &door).0, json!({"reported": {"n": 1}}));
-        assert_eq!(net.nodes[HUB].hub.stats().forwarded, forwarded);
+        assert_eq!(net.nodes[HUB].service.stats().forwarded, forwarded);
     }
 }

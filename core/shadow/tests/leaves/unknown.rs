@@ -22,11 +22,11 @@ fn a_new_disk_knows_of_no_absence_until_its_first_sync_is_complete() {
         assert_unknown(&mut net, node, "a-1");
         net.crash(node);
         assert_unknown(&mut net, node, "a-1");
-        assert!(net.nodes[node].hub.stats().is_in_first_sync);
+        assert!(net.nodes[node].service.stats().is_in_first_sync);
 
         relink(&mut net, node);
         net.crash(node);
-        assert!(!net.nodes[node].hub.stats().is_in_first_sync);
+        assert!(!net.nodes[node].service.stats().is_in_first_sync);
         assert_eq!(["a-1", "a-2"].map(|thing| ask(&mut net, node, thing, Get, "").0), [200, 404]);
     }
 }
@@ -72,7 +72,7 @@ fn only_the_new_things_of_a_share_are_unknown_and_another_hub_adds_none() {
     net.cut(HUB, A);
     set_shares(&mut net, &["a-*", "pump"], &["b-*"]);
     let (other, now) = (net.nodes[MEMBER].id, net.now(A));
-    net.nodes[A].hub.set_hub(Some((other, &share(&["a-*", "pump"]))), now);
+    net.nodes[A].service.set_uplink(Some((other, &share(&["a-*", "pump"]))), now);
     assert_unknown(&mut net, A, "pump");
     assert_eq!(ask(&mut net, A, "a-1", Get, "").0, 404);
     set_shares(&mut net, &["a-*", "pump"], &["b-*"]);
@@ -104,7 +104,7 @@ fn a_new_member_awaits_its_source_until_that_is_forgotten() {
     net.settle();
     assert_unknown(&mut net, MEMBER, "lamp");
     let (source, now) = (net.nodes[HUB].id, net.now(MEMBER));
-    net.nodes[MEMBER].hub.forget_peer(source, now);
+    net.nodes[MEMBER].service.forget_peer(source, now);
     assert_eq!(ask(&mut net, MEMBER, "lamp", Get, "").0, 404);
 }
 
@@ -130,7 +130,7 @@ fn assert_unknown(net: &mut Net, node: usize, thing: &str) {
     for (kind, body) in [(Get, ""), (Delete, ""), (Update, CONDITIONAL)] {
         assert_eq!(ask(net, node, thing, kind, body).0, 503, "{kind:?} at node {node}");
     }
-    assert!(net.nodes[node].hub.is_unknown(&ShadowKey::classic(thing)));
+    assert!(net.nodes[node].service.is_unknown(&ShadowKey::classic(thing)));
 }
 
 /// No frame arrives until the request has timed out.

@@ -1,11 +1,11 @@
-//! Random schedules with 2 to 4 hubs: partitions, links that lose frames, crashes that lose unsynced rows, clocks
+//! Random schedules with 2 to 4 services: partitions, links that lose frames, crashes that lose unsynced rows, clocks
 //! three seconds apart, and in half of them one wrong clock (ten years ahead or behind, 1970 after a start, ten times
 //! too fast). Epochs end after three changes. Devices move between nodes with and without the old home's consent,
 //! and shadows leave memory as soon as they are durable. A third of the schedules runs in
 //! strict mode.
 //!
 //! Checked in each:
-//! - after the links are restored all hubs have one fingerprint: state, version, home, automerge heads;
+//! - after the links are restored all services have one fingerprint: state, version, home, automerge heads;
 //! - each accepted update changes the state as it would change a plain JSON tree;
 //! - no version number stands for two states, and the versions published by a node increase;
 //! - an accepted write is visible in the state it was accepted with, and is accepted only once;

@@ -1,4 +1,4 @@
-//! Checks the outputs of the hubs after each step.
+//! Checks the outputs of the services after each step.
 
 use outpost_shadow::{Event, ShadowKey};
 use serde_json::{Map, Value};

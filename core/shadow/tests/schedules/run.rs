@@ -162,7 +162,7 @@ impl Run {
             37 => {
                 let (key, home, now) = (self.key(), self.net.nodes[other].id, self.net.now(node));
                 self.totals.moved += 1;
-                self.net.nodes[node].hub.set_home(key, home, now);
+                self.net.nodes[node].service.set_home(key, home, now);
                 self.net.drain(node);
             }
             38 => self.net.settle(),
@@ -179,7 +179,7 @@ impl Run {
                 self.net.take_over(node, &key, PreviousHome::MayReturn);
             }
             42..=43 => self.lie(),
-            44 => self.net.nodes[node].hub.evict_idle(),
+            44 => self.net.nodes[node].service.evict_idle(),
             _ => {}
         }
     }
@@ -272,7 +272,7 @@ impl Run {
     fn check(mut self) -> Totals {
         self.net.assert_equal("after the heal");
         for node in &self.net.nodes {
-            let latest_ms = node.hub.hlc_floor().ms();
+            let latest_ms = node.service.hlc_floor().ms();
             assert!(latest_ms <= self.net.now_ms + AHEAD_MS, "a node was dragged along by a clock");
         }
         for key in &self.keys {
@@ -292,7 +292,7 @@ impl Run {
     fn count(&mut self) {
         let totals = &mut self.totals;
         for node in &self.net.nodes {
-            let stats = node.hub.stats();
+            let stats = node.service.stats();
             totals.accepted += stats.accepted;
             totals.partitioned += stats.partitioned;
             totals.refused += stats.rejected;

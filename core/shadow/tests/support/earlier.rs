@@ -1,4 +1,4 @@
-//! The recorded bytes of an earlier release, and links on which hubs take each other for such a release.
+//! The recorded bytes of an earlier release, and links on which services take each other for such a release.
 
 use super::Net;
 

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{Net, Rng};
 
-/// Two hubs that have met, partitioned and merged, so that all kinds of frames and several epochs occur.
+/// Two services that have met, partitioned and merged, so that all kinds of frames and several epochs occur.
 pub fn victim() -> Net {
     let limits = Limits { rebase_changes: 3, ..Limits::default() };
     let (lamp, other) = (ShadowKey::classic("lamp"), ShadowKey::named("lamp", "cfg"));
@@ -25,7 +25,7 @@ pub fn victim() -> Net {
     net
 }
 
-/// All frames between two such hubs, through a delete and a lost disk, and frames of an earlier release.
+/// All frames between two such services, through a delete and a lost disk, and frames of an earlier release.
 pub fn honest_frames() -> Vec<Vec<u8>> {
     let mut net = victim();
     net.ask(0, &ShadowKey::named("lamp", "cfg"), RequestKind::Delete, b"", None);

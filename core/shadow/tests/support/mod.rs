@@ -1,4 +1,4 @@
-//! A few hubs with virtual disks, links and clocks. Nothing happens without a call from the test.
+//! A few services with virtual disks, links and clocks. Nothing happens without a call from the test.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 pub mod earlier;
@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use outpost_model::{Hlc, NodeId, Now};
 use outpost_shadow::{
-    Effect, Event, Hub, HubConfig, Limits, Output, PreviousHome, RequestKind, Rules, ShadowKey,
+    Effect, Event, Limits, Output, PreviousHome, RequestKind, Rules, ShadowConfig, ShadowKey,
+    ShadowService,
 };
 use serde_json::Value;
 
@@ -38,7 +39,7 @@ impl outpost_shadow::ShadowRows for Disk {
 
 pub struct Node {
     pub id: NodeId,
-    pub hub: Hub,
+    pub service: ShadowService,
     pub disk: Disk,
     pub waiting: VecDeque<(u64, Rows, Vec<Output>)>,
     pub published: Vec<(String, Value)>,
@@ -53,15 +54,21 @@ pub struct Node {
 }
 
 impl Node {
-    /// A hub with the contents of the disk.
-    fn fresh(index: usize, limits: &Limits, rules: &Rules, incarnation: u64, disk: &Disk) -> Hub {
-        let config = HubConfig { rules: rules.clone(), ..config(index, limits) };
-        let mut hub = Hub::new(config, incarnation * 1_000_003, Hlc::default());
-        hub.read_rows_from(Box::new(disk.clone()));
+    /// A service with the contents of the disk.
+    fn fresh(
+        index: usize,
+        limits: &Limits,
+        rules: &Rules,
+        incarnation: u64,
+        disk: &Disk,
+    ) -> ShadowService {
+        let config = ShadowConfig { rules: rules.clone(), ..config(index, limits) };
+        let mut service = ShadowService::new(config, incarnation * 1_000_003, Hlc::default());
+        service.read_rows_from(Box::new(disk.clone()));
         for (key, value) in disk.rows().iter() {
-            hub.load_row(key, value).expect("own rows are readable");
+            service.load_row(key, value).expect("own rows are readable");
         }
-        hub
+        service
     }
 }
 
@@ -96,13 +103,13 @@ pub struct Net {
 }
 
 /// The given limits, but with few shadows in memory unless the test sets their number.
-pub fn config(index: usize, limits: &Limits) -> HubConfig {
+pub fn config(index: usize, limits: &Limits) -> ShadowConfig {
     let node_name = format!("edge-{index}");
     let mut limits = limits.clone();
     if limits.hot_shadows_max == Limits::default().hot_shadows_max {
         limits.hot_shadows_max = 1;
     }
-    HubConfig {
+    ShadowConfig {
         node: NodeId::from_name(&node_name),
         node_name,
         limits,
@@ -130,7 +137,7 @@ impl Net {
             let disk = Disk::default();
             net.nodes.push(Node {
                 id: config(index, limits).node,
-                hub: Node::fresh(index, limits, rules, net.incarnations, &disk),
+                service: Node::fresh(index, limits, rules, net.incarnations, &disk),
                 disk,
                 waiting: VecDeque::new(),
                 published: vec![],
@@ -168,7 +175,7 @@ impl Net {
         if self.up.insert((a.min(b), a.max(b))) {
             for (from, to) in [(a, b), (b, a)] {
                 let (now, peer) = (self.now(from), self.nodes[to].id);
-                self.nodes[from].hub.peer_up(peer, now);
+                self.nodes[from].service.peer_up(peer, now);
                 self.drain(from);
             }
         }
@@ -188,7 +195,7 @@ impl Net {
             for (from, to) in [(a, b), (b, a)] {
                 self.wire.remove(&(from, to));
                 let (now, peer) = (self.now(from), self.nodes[to].id);
-                self.nodes[from].hub.peer_down(peer, now);
+                self.nodes[from].service.peer_down(peer, now);
                 self.drain(from);
             }
         }
@@ -205,7 +212,7 @@ impl Net {
                 self.wire.remove(&(node, other));
                 self.wire.remove(&(other, node));
                 let (now, peer) = (self.now(other), self.nodes[node].id);
-                self.nodes[other].hub.peer_down(peer, now);
+                self.nodes[other].service.peer_down(peer, now);
                 self.drain(other);
             }
         }
@@ -216,7 +223,7 @@ impl Net {
             // The earlier drift cannot be distinguished from the time the machine was off.
             *since_ms = self.now_ms;
         }
-        this.hub = Node::fresh(node, &this.limits, &this.rules, self.incarnations, &this.disk);
+        this.service = Node::fresh(node, &this.limits, &this.rules, self.incarnations, &this.disk);
         self.tick(node);
     }
 
@@ -233,33 +240,33 @@ impl Net {
         reply: Option<u64>,
     ) {
         let now = self.now(node);
-        let hub = &mut self.nodes[node].hub;
-        hub.handle_request(key.clone(), kind, payload, reply.unwrap_or(UNASKED), None, now);
+        let service = &mut self.nodes[node].service;
+        service.handle_request(key.clone(), kind, payload, reply.unwrap_or(UNASKED), None, now);
         self.drain(node);
     }
 
     pub fn device_here(&mut self, node: usize, key: &ShadowKey) {
         let now = self.now(node);
-        self.nodes[node].hub.device_here(key, now);
+        self.nodes[node].service.device_here(key, now);
         self.drain(node);
     }
 
     /// An operator makes this node the home.
     pub fn take_over(&mut self, node: usize, key: &ShadowKey, old: PreviousHome) -> bool {
         let now = self.now(node);
-        let done = self.nodes[node].hub.take_over(key, old, now);
+        let done = self.nodes[node].service.take_over(key, old, now);
         self.drain(node);
         done
     }
 
     pub fn tick(&mut self, node: usize) {
         let now = self.now(node);
-        self.nodes[node].hub.handle_tick(now);
+        self.nodes[node].service.handle_tick(now);
         self.drain(node);
     }
 
     pub fn drain(&mut self, node: usize) {
-        while let Some(effect) = self.nodes[node].hub.poll_effect() {
+        while let Some(effect) = self.nodes[node].service.poll_effect() {
             match effect {
                 Effect::Commit { number, rows, then } => {
                     self.nodes[node].waiting.push_back((number, rows, then));
@@ -279,7 +286,7 @@ impl Net {
                 None => this.disk.rows().remove(&key),
             };
         }
-        this.hub.synced(number);
+        this.service.synced(number);
         then.into_iter().for_each(|output| self.release(node, output));
         true
     }
@@ -287,14 +294,14 @@ impl Net {
     fn release(&mut self, node: usize, output: Output) {
         match output {
             Output::Publish { topic, payload, origin } => {
-                let payload = serde_json::from_slice(&payload).expect("hubs publish JSON");
+                let payload = serde_json::from_slice(&payload).expect("services publish JSON");
                 if let Some(origin) = origin.filter(|_| topic.ends_with("/documents")) {
                     self.nodes[node].origins.push(origin);
                 }
                 self.nodes[node].published.push((topic, payload));
             }
             Output::Reply { id, status, body } => {
-                let body = serde_json::from_slice(&body).expect("hubs answer JSON");
+                let body = serde_json::from_slice(&body).expect("services answer JSON");
                 if id != UNASKED {
                     self.nodes[node].replies.push((id, status, body));
                 }
@@ -316,7 +323,10 @@ impl Net {
         };
         self.frames.push(frame.clone());
         let (now, peer) = (self.now(to), self.nodes[from].id);
-        self.nodes[to].hub.handle_peer_frame(peer, &frame, now).expect("honest frames are taken");
+        self.nodes[to]
+            .service
+            .handle_peer_frame(peer, &frame, now)
+            .expect("honest frames are taken");
         self.drain(to);
         true
     }
@@ -338,11 +348,11 @@ impl Net {
         for frame in self.frames.iter().rev().take(8) {
             eprintln!("{} {:?}", frame.len(), &frame[..frame.len().min(60)]);
         }
-        panic!("the hubs never stop talking");
+        panic!("the services never stop talking");
     }
 
     pub fn document(&self, node: usize, key: &ShadowKey) -> Option<Value> {
-        let bytes = self.nodes[node].hub.document(key, self.now(node))?;
+        let bytes = self.nodes[node].service.document(key, self.now(node))?;
         Some(serde_json::from_slice(&bytes).expect("a document is JSON"))
     }
 
@@ -376,9 +386,9 @@ impl Net {
     pub fn assert_equal(&self, context: &str) {
         for node in &self.nodes[1..] {
             assert_eq!(
-                node.hub.fingerprint(),
-                self.nodes[0].hub.fingerprint(),
-                "{context}: hubs differ"
+                node.service.fingerprint(),
+                self.nodes[0].service.fingerprint(),
+                "{context}: services differ"
             );
         }
     }

@@ -77,7 +77,7 @@ fn a_certificate_is_the_name_whatever_connect_says() {
 }
 
 #[test]
-fn what_an_sdk_says_about_itself_is_no_part_of_the_name() {
+fn the_query_that_an_sdk_appends_is_no_part_of_the_user_name() {
     let sdk = "?x-amz-customauthorizer-name=a&SDK=PythonV2&Version=1.31";
     let ann = Some(format!("ann{sdk}"));
     let gate_of = |users: &[&str]| gate(true, users);
@@ -93,7 +93,7 @@ fn what_an_sdk_says_about_itself_is_no_part_of_the_name() {
 }
 
 #[test]
-fn who_is_anonymous_depends_on_the_listener() {
+fn each_listener_decides_about_anonymous_clients() {
     let gate = gate(true, &[]);
     let nobody = Credentials { username: None, password: None };
     let at = |listener: &str| Origin {
@@ -106,7 +106,7 @@ fn who_is_anonymous_depends_on_the_listener() {
 }
 
 #[test]
-fn nobody_passes_for_a_bridge_of_this_node() {
+fn no_client_can_pose_as_a_bridge_of_this_node() {
     let gate = gate(true, &[]);
     let origin = |listener: &str, certificate: Option<&str>| Origin {
         listener: Arc::from(listener),

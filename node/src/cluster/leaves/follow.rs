@@ -1,4 +1,4 @@
-//! Gives the rows of leaves to the shard and the shadow hub, and closes each link whose row has changed.
+//! Gives the rows of leaves to the shard and the shadow service, and closes each link whose row has changed.
 //!
 //! A row reaches both parts before a link can be admitted with that row.
 
@@ -67,7 +67,7 @@ pub(crate) fn own_row(config: &Config, store: &DiskStore) -> Option<Leaf> {
 }
 
 impl Follower {
-    /// Reads the rows, so that features and the shadow hub have them at their start.
+    /// Reads the rows, so that features and the shadow service have them at their start.
     pub fn new(
         id: NodeId,
         registry: &Registry,

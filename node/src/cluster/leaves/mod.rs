@@ -1,7 +1,7 @@
 //! The node's part for leaves.
 //!
 //! ```text
-//!  HTTP API ─▶ admin ─┬─▶ rows in the registry ─▶ follow ─▶ shard, shadow hub, `Leaves`, links
+//!  HTTP API ─▶ admin ─┬─▶ rows in the registry ─▶ follow ─▶ shard, shadow service, `Leaves`, links
 //!  gateway's line ────┴─▶ members (releases, outboxes, the CA's key)
 //!  a leaf's knock, a drain ─▶ hubs ─▶ rows in the registry
 //! ```

@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_with_a_bridge_is_said_all_at_once() {
+    fn all_mistakes_of_a_bridge_are_reported_at_once() {
         let bridge = config::Bridge {
             name: "Cloud".into(),
             address: "ws://broker".into(),

@@ -1,6 +1,6 @@
 //! Lists the open deltas of a fleet, and finds out whether each site has the writes.
 //!
-//! This node's shadow hub answers first. The hub of the site is asked about what stays unknown, and then the site itself. So a
+//! This node's shadow service answers first. The hub of the site is asked about what stays unknown, and then the site itself. So a
 //! site's line carries questions only about writes that the site has not confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use outpost_api::features::fleet_shadows::{
 };
 use outpost_api::features::things::WaitingValue;
 use outpost_model::{Hlc, NodeId};
-use outpost_shadow::{Hub, OpenDelta, OpenValue, ShadowKey};
+use outpost_shadow::{OpenDelta, OpenValue, ShadowKey, ShadowService};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::timeout;
@@ -126,7 +126,7 @@ impl Supervisor {
 
     pub(super) async fn read_hub<T: Send + 'static>(
         &self,
-        reader: impl FnOnce(&Hub) -> T + Send + 'static,
+        reader: impl FnOnce(&ShadowService) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         Ok(within(self.shadows.read(reader)).await?.ok_or(ShadowsDown)?)
     }

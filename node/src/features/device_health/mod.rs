@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  shard (signs) ─ rounds ───┐            ┌─ writer ─▶ shard: rows and `$events/device_health` in one batch
-//!  shadow hub ──── shadows ──┤            ├─ links ──▶ nodes with an overview
+//!  shadow service ──── shadows ──┤            ├─ links ──▶ nodes with an overview
 //!  registry ────── profiles ─┼─▶ Health ──┤
 //!  other features ─ Things ──┘            └─ list, detail, acts, fleet_update, deltas ◀─ HTTP
 //! ```

@@ -35,7 +35,7 @@ const UNCONFIRMED: &str = "unconfirmed";
 
 const INTERRUPTED: &str = "the node or the device stopped before the write was confirmed";
 
-/// Time for the last reports of stopped devices. The hub may be waiting for a stalled disk.
+/// Time for the last reports of stopped devices. The shadows may be waiting for a stalled disk.
 const LAST_REPORT_WAIT: Duration = Duration::from_secs(2);
 
 /// The thing of a device.
@@ -47,7 +47,7 @@ pub(super) fn thing(node: &str, device: &str) -> String {
 pub(super) struct Shadows {
     pub node: String,
     pub hardware: Hardware,
-    pub hub: ShadowHandle,
+    pub shadows: ShadowHandle,
     pub broker: Arc<dyn Broker>,
     /// By thing. Dropping the set ends its tasks.
     pub running: BTreeMap<String, (Shadow, JoinSet<()>)>,
@@ -60,7 +60,7 @@ pub(super) struct Shadow {
     key: ShadowKey,
     device: String,
     hardware: Hardware,
-    hub: ShadowHandle,
+    shadows: ShadowHandle,
 }
 
 /// The values that this process has taken from `desired`, by resource.
@@ -104,9 +104,9 @@ impl Shadows {
     fn start(&mut self, device: &str) {
         let entry = self.running.entry(thing(&self.node, device));
         let (owner, _) = entry.or_insert_with_key(|thing| {
-            let (hardware, hub) = (self.hardware.clone(), self.hub.clone());
+            let (hardware, shadows) = (self.hardware.clone(), self.shadows.clone());
             let shadow =
-                Shadow { key: ShadowKey::classic(thing), device: device.into(), hardware, hub };
+                Shadow { key: ShadowKey::classic(thing), device: device.into(), hardware, shadows };
             let mut tasks = JoinSet::new();
             let reported = shadow.clone().keep_reported();
             let desired = shadow.clone().follow_desired(Arc::clone(&self.broker));
@@ -156,8 +156,8 @@ impl Shadow {
 
     async fn report_last(self) {
         let _ = self.report(&self.reported()).await;
-        // The hub publishes the update after its answer. A further question holds the node's stop until then.
-        self.hub.ask(ShadowCommand::Time).await;
+        // The shadows publishes the update after its answer. A further question holds the node's stop until then.
+        self.shadows.ask(ShadowCommand::Time).await;
     }
 
     fn reported(&self) -> Map<String, Value> {
@@ -284,7 +284,11 @@ impl Shadow {
 
     async fn request(&self, kind: RequestKind, body: Value) -> Answer {
         let (key, payload) = (self.key.clone(), body.to_string().into());
-        match self.hub.ask(|reply| ShadowCommand::HttpRequest { key, kind, payload, reply }).await {
+        match self
+            .shadows
+            .ask(|reply| ShadowCommand::HttpRequest { key, kind, payload, reply })
+            .await
+        {
             Some((200, body)) => Ok(serde_json::from_slice(&body).unwrap_or_default()),
             Some((status, body)) => Err((status, String::from_utf8_lossy(&body).into_owned())),
             None => Err((503, "the shadow service is restarting".into())),

@@ -42,7 +42,7 @@ impl RuleFeature {
         }
     }
 
-    /// `None`: the hub or the shard is down, and the batch is repeated.
+    /// `None`: the shadow service or the shard is down, and the batch is repeated.
     async fn apply_batch(&self, entries: &[FeedEntry]) -> Option<()> {
         let mut to_disconnect = Vec::new();
         for entry in entries {

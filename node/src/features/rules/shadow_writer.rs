@@ -35,7 +35,7 @@ impl RuleFeature {
         }
     }
 
-    /// `None`: the hub or the shard is down. The batch is then repeated, in its order.
+    /// `None`: the shadow service or the shard is down. The batch is then repeated, in its order.
     async fn write_batch(&self, updates: &[FeedEntry]) -> Option<()> {
         let mut replies = Vec::new();
         for update in updates {

@@ -56,7 +56,7 @@ impl NodeBackend {
         Ok(cluster::Forgotten { dropped, held, spreads })
     }
 
-    /// Tells membership and shadow hub. The registry keeps nothing about a node without a link. False when the hub is
+    /// Tells membership and shadow service. The registry keeps nothing about a node without a link. False when the hub is
     /// down.
     pub(super) async fn forget_in_other_parts(&self, peer: NodeId) -> bool {
         if let Some(cluster) = self.cluster.running() {

@@ -414,7 +414,7 @@ fn a_topic_may_stand_in_the_path_as_it_is() {
 }
 
 #[test]
-fn what_an_aws_sdk_cannot_publish_it_is_told_as_an_exception() {
+fn a_refused_publish_reaches_an_aws_sdk_as_an_exception() {
     let api = Api::new();
     let not_base64 = "x-amz-mqtt5-user-properties: %%%\r\n";
     let no_pairs = "x-amz-mqtt5-user-properties: WzFd\r\n"; // [1]
@@ -541,7 +541,7 @@ fn a_path_that_leads_nowhere_says_so_in_json() {
 }
 
 #[test]
-fn what_administrators_ask_is_taken_apart_and_pages_are_bounded() {
+fn queries_of_administrators_are_parsed_and_pages_are_bounded() {
     let api = Api::new();
     let (status, body) = api.get("/api/v1/clients?connected=false&prefix=a%2Fb&after=7&limit=5");
     let asked = body["asked"].as_str().expect("a text").to_owned();

@@ -386,7 +386,7 @@ impl DataThreadHandle {
         }
     }
 
-    /// Waits until the shadow hub has the requests that MQTT clients have sent for a thing so far.
+    /// Waits until the shadow service has the requests that MQTT clients have sent for a thing so far.
     pub async fn after_shadow_requests(&self, thing: String) {
         let (done, is_done) = oneshot::channel();
         let work =

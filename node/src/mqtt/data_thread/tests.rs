@@ -282,7 +282,7 @@ async fn a_client_that_reads_late_is_read_from_again_without_anybody_else_stirri
 }
 
 #[tokio::test]
-async fn who_sends_little_waits_for_a_turn_while_others_flood_and_none_of_them_starves() {
+async fn a_quiet_client_waits_one_turn_during_a_flood_and_no_client_starves() {
     const FLOODERS: u8 = 20;
     const EACH: usize = 4_000;
     let story = async {

@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_never_closes_is_not_waited_for() {
+    async fn a_client_that_never_closes_is_not_waited_for() {
         let (client, server) = closing().await;
         let linger = linger(&server, Duration::from_millis(1));
         tokio::time::timeout(PATIENCE, linger).await.expect("it ends by itself");

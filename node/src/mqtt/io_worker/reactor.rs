@@ -346,7 +346,7 @@ pub mod tests {
     }
 
     #[test]
-    fn who_has_something_wakes_the_thread_only_while_it_waits_and_once() {
+    fn a_result_wakes_the_thread_once_and_only_while_it_waits() {
         let reactor = Reactor::new().expect("the system has one");
         let thread_waker = thread_waker(&reactor);
         let call = WorkFlag::new(&thread_waker);
@@ -369,7 +369,7 @@ pub mod tests {
     }
 
     #[test]
-    fn what_a_wait_itself_finds_does_not_rouse_the_thread() {
+    fn events_that_the_wait_finds_cause_no_further_wake_up() {
         let reactor = Reactor::new().expect("the system has one");
         let thread_waker = thread_waker(&reactor);
         let call = WorkFlag::new(&thread_waker);

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_woken_is_polled_once_and_again_when_woken_meanwhile() {
+    fn a_woken_connection_is_polled_once_and_again_after_a_wake_up_meanwhile() {
         let (ready, mut polled) = (ready(), Vec::new());
         let wakers: Vec<ConnWaker> = (0..3).map(|index| ready.waker_for(index)).collect();
         let mut round = || {

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_full_gone_or_no_socket_hinders_nobody() {
+    fn a_failed_socket_does_not_block_others() {
         let Some(mut ring) = ring(8) else { return };
         let (full, gone, well) = (pair(), pair(), pair());
         let much = vec![7; 1 << 20];
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_in_part_is_said_to_have_gone_in_part() {
+    fn a_partial_write_is_reported_as_partial() {
         let Some(mut ring) = ring(4) else { return };
         let (server, mut client) = pair();
         let much = vec![7; 64 << 20];

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_breaks_the_rules_is_refused_with_its_reason() {
+    async fn an_invalid_header_is_refused_with_its_reason() {
         let cases: [(Vec<u8>, &str); 7] = [
             (b"\x10\x10\0\x04MQTT\x04\x02\0\x3c\0\x04tlsc".to_vec(), "does not begin with one"),
             (b"PROXY TCP4 192.0.2.1 192.0.2.2 1\r\n".to_vec(), "its line is not"),

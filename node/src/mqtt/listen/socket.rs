@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_to_read_and_finds_no_room_to_write_hears_of_both() {
+    fn a_socket_that_waits_to_read_and_to_write_is_woken_for_both() {
         block_on(async |reactor| {
             let (mut client, mut server) = pair(&reactor);
             server.opened();
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_closed_its_half_and_reads_late_gets_all() {
+    fn a_client_that_has_closed_its_half_and_reads_late_gets_all_bytes() {
         block_on(async |reactor| {
             let (mut client, mut server) = pair(&reactor);
             let mut byte = [0];

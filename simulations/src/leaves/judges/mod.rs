@@ -103,7 +103,7 @@ fn members(world: &World) -> Vec<String> {
     let mut found = Vec::new();
     let latest_ms = world.clock.seen_with(0).wall_ms + WALL_OFF_MS + 60_000;
     for node in world.members() {
-        let (Some(shard), Some(hub), name) = (node.shard(), node.hub(), &node.name) else {
+        let (Some(shard), Some(hub), name) = (node.shard(), node.service(), &node.name) else {
             continue;
         };
         if hub.hlc_floor().ms() > latest_ms {

@@ -31,7 +31,7 @@ pub fn retained(world: &World, terms: &Terms, workload: &Workload) -> Vec<String
 pub fn shadows(world: &World, terms: &Terms, workload: &Workload) -> Vec<String> {
     let mut found = Vec::new();
     let state = |node: usize, thing: &str| {
-        let (hub, key) = (world.nodes[node].hub()?, ShadowKey::classic(thing));
+        let (hub, key) = (world.nodes[node].service()?, ShadowKey::classic(thing));
         let [state, _] = hub.state_and_delta(&key)?;
         Some((state, hub.version_and_home(&key)?.0))
     };

@@ -160,8 +160,13 @@ impl Announcer<'_> {
             since =
                 Hlc::from_ms(since.ms().saturating_sub(age_ms)).max(just_above(known)).min(since);
         }
-        let local =
-            Local { since, is_announced: false, doubt: None, has_met: false, keeps_entry: false };
+        let local = Local {
+            since,
+            is_announced: false,
+            doubt: None,
+            is_replaced: false,
+            keeps_entry: false,
+        };
         self.presence.local.insert(session, local);
     }
 
@@ -378,7 +383,7 @@ impl Announcer<'_> {
                 let received = conn.map_or(0, |conn| self.connections.bytes_received(conn));
                 let local = self.presence.local.get_mut(&session);
                 // The end of a connection that was judged before is no new reason for doubt.
-                if let Some(local) = local.filter(|local| later.is_some() || !local.has_met) {
+                if let Some(local) = local.filter(|local| later.is_some() || !local.is_replaced) {
                     local.doubt = Some(received);
                     // The next packet may be older than the later connection. A client that is still here connects again.
                     if self.presence.is_waking() && conn.is_some() {
@@ -389,15 +394,15 @@ impl Announcer<'_> {
             }
             Meeting::Separate => {}
         }
-        self.note_met(session);
+        self.note_replaced(session);
         None
     }
 
-    /// A connection has met a later one.
-    pub(crate) fn note_met(&mut self, session: SessionId) {
+    /// A later connection has replaced this one.
+    pub(crate) fn note_replaced(&mut self, session: SessionId) {
         if let Some(local) = self.presence.local.get_mut(&session) {
             // A late entry would be accepted only by the nodes that have dropped the later removal.
-            (local.has_met, local.is_announced) = (true, true);
+            (local.is_replaced, local.is_announced) = (true, true);
         }
     }
 }

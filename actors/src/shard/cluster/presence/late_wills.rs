@@ -90,7 +90,7 @@ impl Presences {
                 since,
                 is_announced: true,
                 doubt: None,
-                has_met: false,
+                is_replaced: false,
                 keeps_entry: false,
             };
             self.local.insert(session, local);
@@ -105,7 +105,7 @@ impl Presences {
         sessions: &Sessions,
         config: &ShardConfig,
     ) -> bool {
-        let Some(local) = self.local.get(&session).filter(|local| local.has_met) else {
+        let Some(local) = self.local.get(&session).filter(|local| local.is_replaced) else {
             return false;
         };
         let slot = &sessions[session];
@@ -144,7 +144,7 @@ impl Announcer<'_> {
     fn discard_held_will(&mut self, client_id: &str) {
         self.presence.held.all.remove(client_id);
         self.presence.wills_skipped += 1;
-        delete_will_row(client_id, &mut self.journal);
+        delete_will_row(client_id, self.journal);
         self.remove_own_connection(client_id);
     }
 

@@ -50,7 +50,7 @@ struct Local {
     /// The client may have moved. Holds the bytes received until then; a further packet ends the doubt.
     doubt: Option<u64>,
     /// A later connection has replaced this one in the directory.
-    has_met: bool,
+    is_replaced: bool,
     /// The CONNACK waits for another node. The entry stays for that time, because a removal would close no connection there.
     keeps_entry: bool,
 }

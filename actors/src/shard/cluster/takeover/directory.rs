@@ -367,7 +367,7 @@ impl Shard {
         if let Some(client_id) = key.strip_prefix(CONNECTION) {
             if let Some(session) = self.announcer().connection_changed(client_id, before) {
                 self.close_session(session, "the client has connected to another node");
-                self.announcer().note_met(session);
+                self.announcer().note_replaced(session);
             }
             return;
         }

@@ -295,7 +295,7 @@ impl Outboxes<'_> {
         part: &SessionPart,
         message: Option<&Message>,
     ) {
-        let message = message_of_part(message, self.journal, self.now, &mut self.message_ids);
+        let message = message_of_part(message, self.journal, self.now, self.message_ids);
         let target = EventTarget { session: Some(record::encode(part)), ..EventTarget::default() };
         let target = Some(Arc::new(target));
         if self.peers.contains(to) {
@@ -426,7 +426,7 @@ impl Shard {
         self.reject_part(&part.kind, &message);
     }
 
-    /// The shadow hub has published all changes that `peer` had at the request with this number.
+    /// The shadow service has published all changes that `peer` had at the request with this number.
     pub fn shadows_caught_up(&mut self, peer: NodeId, number: u64, now: Now) {
         self.set_now(now);
         self.takeover.handle_caught_up(peer, number);

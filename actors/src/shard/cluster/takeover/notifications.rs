@@ -34,7 +34,7 @@ const NOTIFICATIONS_HELD_MAX: usize = 1_024;
 /// Longest wait of a session's former node for the shadows of the new node. Lower: the session may miss a change after a long
 /// backlog; higher: the former node keeps its part of the session longer.
 const CATCH_UP_MS_MAX: u64 = 60_000;
-/// Interval of repeated requests to the shadow hub, which may have had no room or no link.
+/// Interval of repeated requests to the shadow service, which may have had no room or no link.
 const ASK_AGAIN_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]

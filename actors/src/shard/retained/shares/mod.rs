@@ -240,7 +240,7 @@ impl Retained {
         }
     }
 
-    /// A removal goes up as an empty message. Its number tells the hub which events it is later than.
+    /// A removal goes up as an empty message. The hub orders the removal among the other events of this leaf by its message number.
     fn entry_for_hub(
         &self,
         topic: &str,

@@ -178,7 +178,7 @@ impl Outboxes<'_> {
                     }
                     continue;
                 }
-                let copy = renumbered(&message, self.journal, &mut self.message_ids);
+                let copy = renumbered(&message, self.journal, self.message_ids);
                 self.end_held(leaf, &owed, None);
                 self.enqueue_peer(leaf, true, None, false, copy);
                 self.peers.note_copy(leaf, self.now);

@@ -218,7 +218,7 @@ impl Outboxes<'_> {
             {
                 // The present store may have later events already, so the part needs a new number. The former store keeps a copy.
                 let part =
-                    message_of_part(Some(&message), self.journal, self.now, &mut self.message_ids);
+                    message_of_part(Some(&message), self.journal, self.now, self.message_ids);
                 self.enqueue_peer(id, true, owed.target.clone(), false, part);
                 self.hold_owed(id, Owed { is_taken: true, ..owed });
             } else {

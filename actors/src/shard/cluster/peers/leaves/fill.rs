@@ -230,7 +230,7 @@ impl Outboxes<'_> {
                 if share.is_some_and(|share| share.goes_down(&message.topic))
                     && self.takes_fetched(leaf, &message, is_here)
                 {
-                    let copy = renumbered(&message, self.journal, &mut self.message_ids);
+                    let copy = renumbered(&message, self.journal, self.message_ids);
                     self.enqueue_or_hold((leaf, true), false, &copy);
                 }
             }

@@ -171,7 +171,7 @@ impl Outboxes<'_> {
     pub(super) fn queue_unconfirmed(&mut self, hub: NodeId) {
         self.peers.leaves.qos0.bytes = 0;
         for sent in std::mem::take(&mut self.peers.leaves.qos0.unconfirmed) {
-            let copy = renumbered(&sent, self.journal, &mut self.message_ids);
+            let copy = renumbered(&sent, self.journal, self.message_ids);
             self.enqueue_peer(hub, true, None, false, copy);
         }
     }
