@@ -39,6 +39,8 @@ systemctl start containerd
 for image in /mnt/*.tar; do ctr --namespace k8s.io images import "$image"; done
 systemd-run --unit kubelet /mnt/kubelet --config /etc/kubernetes/kubelet.yaml --kubeconfig /mnt/kubeconfig \
     --node-ip 10.0.2.15 --housekeeping-interval 60s
+# kube-proxy ends if it starts before another program has loaded this module.
+modprobe nf_conntrack
 systemd-run --unit kube-proxy /mnt/kube-proxy --kubeconfig /mnt/kubeconfig
 systemd-run --unit coredns /mnt/coredns -conf /etc/kubernetes/Corefile
 containerd --version
