@@ -41,6 +41,8 @@ pub enum DropReason {
     OutboxFull,
     /// QoS 0, and a CoAP or MQTT-SN client sleeps, is too slow or rejects the message.
     Gateway,
+    /// The backlog of a share group whose last member has gone.
+    GroupEnded,
 }
 
 /// What a drop means for the operator. A new reason does not compile until it has one of these kinds.
@@ -65,7 +67,7 @@ pub(crate) enum Exit {
 
 impl DropReason {
     /// All reasons, in the order of the counters.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Expired,
         Self::Refused,
         Self::SlowClient,
@@ -86,6 +88,7 @@ impl DropReason {
         Self::QueueFull,
         Self::OutboxFull,
         Self::Gateway,
+        Self::GroupEnded,
     ];
 
     pub fn kind(self) -> DropKind {
@@ -109,6 +112,7 @@ impl DropReason {
             | Self::Damaged
             | Self::WillRefused
             | Self::QueueFull
+            | Self::GroupEnded
             | Self::OutboxFull => DropKind::Loss,
         }
     }
@@ -131,6 +135,7 @@ impl DropReason {
             Self::Looped => "looped",
             Self::Memory => "memory",
             Self::Drained => "drained",
+            Self::GroupEnded => "group_ended",
             Self::WillRefused => "will_refused",
             Self::Revoked => "revoked",
             Self::QueueFull => "queue_full",

@@ -124,7 +124,8 @@ mod tests {
     #[test]
     fn the_options_decide_on_qos_retain_flag_and_own_messages() {
         let options = SubscribeOptions { qos: QoS::AtLeastOnce, ..SubscribeOptions::default() };
-        let mut subscriber = Subscriber::new(SessionId::at(1), "a/#".into(), Change { options, id: None });
+        let mut subscriber =
+            Subscriber::new(SessionId::at(1), "a/#".into(), Change { options, id: None });
         let plain = Grant { qos: QoS::AtLeastOnce, retain: false, id: None };
         assert_eq!(subscriber.handle_offer(Offer { is_own: true, ..OFFER }), Some(plain));
 

@@ -1,11 +1,13 @@
 //! `outpost client`: the clients of a node or a cluster, connected or away, and commands for them.
 
 use clap::{Args, Subcommand};
+use outpost_actors::ports::FEED_CLIENTS;
 use outpost_api::Route;
 use outpost_api::clients::{
     self, ClientDetail, ClientList, ClientQuery, ClientsQuery, GetClient, KickClient, KickQuery,
     ListClients, Refusal,
 };
+use outpost_api::views::{ClusterClient, ClusterClientsQuery, ListClusterClients, ListedClient};
 use outpost_api::views::{
     ClusterClientQuery, ClusterKickQuery, GetClusterClient, KickClusterClient, ListNodeClients,
     NodeClients, NodeClientsQuery,
@@ -364,6 +366,13 @@ pub(super) fn recent(decisions: &[Refusal], paint: Paint) -> String {
     out
 }
 
+/// The clients that their nodes have described.
+pub(super) fn listed(clients: Vec<ClusterClient>) -> impl Iterator<Item = ListedClient> {
+    clients
+        .into_iter()
+        .filter_map(|it| if let ClusterClient::Listed(it) = it { Some(it) } else { None })
+}
+
 /// Text from a client, without control characters for the terminal.
 pub(super) fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
@@ -381,8 +390,31 @@ impl Kick {
     }
 
     fn kick(&self, id: &str) -> Result<(), Failure> {
+        if self.node.is_none() && id.starts_with(&format!("{FEED_CLIENTS}$share/")) {
+            let nodes = self.nodes_with_backlog(id)?;
+            if !nodes.is_empty() {
+                return nodes.into_iter().try_for_each(|node| self.kick_at(id, Some(node)));
+            }
+        }
+        let node =
+            self.node.clone().map_or_else(|| locate(&self.api, id), |node| Ok(Some(node)))?;
+        self.kick_at(id, node)
+    }
+
+    /// Each member has its own part of a group's backlog.
+    fn nodes_with_backlog(&self, id: &str) -> Result<Vec<String>, Failure> {
+        let query =
+            ClusterClientsQuery { top: Some(500), prefix: id.to_owned(), ..Default::default() };
+        let found = self.api.call(ListClusterClients::call().query(&query))?;
+        for node in &found.unanswered {
+            Say::new(false, false)
+                .warn(&format!("{node} does not answer, and keeps its part of {id}"));
+        }
+        Ok(listed(found.clients).filter(|it| it.client.client_id == id).map(|it| it.node).collect())
+    }
+
+    fn kick_at(&self, id: &str, node: Option<String>) -> Result<(), Failure> {
         let (api, end_session) = (&self.api, self.end_session);
-        let node = self.node.clone().map_or_else(|| locate(api, id), |node| Ok(Some(node)))?;
         let place = node.as_ref().map(|node| format!(" at {node}")).unwrap_or_default();
         let kicked = if let Some(node) = node {
             let query = ClusterKickQuery { node, id: id.to_owned(), end_session };

@@ -1,6 +1,6 @@
 //! `outpost client prune`: ends the sessions of clients that have been away for long.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use outpost_actors::ports::{FEED_CLIENTS, is_bound_to_node};
@@ -8,14 +8,18 @@ use outpost_api::Route;
 use outpost_api::clients::{
     Client, ClientQuery, ClientsQuery, GetClient, KickClient, KickQuery, ListClients,
 };
+use outpost_api::views::{ClientSort, ClusterClientsQuery, ListClusterClients};
 use outpost_model::counted;
 
 use crate::api::Api;
-use crate::client::PAGE;
+use crate::client::{PAGE, listed};
 use crate::failure::Failure;
 use crate::finding::{duration, size};
 use crate::fleet::seconds;
 use crate::output;
+
+/// The longest backlogs of share groups that one request lists.
+const BACKLOGS: usize = 500;
 
 /// End the sessions of clients that have been away for long, with their subscriptions and queues
 #[derive(Debug, Args)]
@@ -70,38 +74,62 @@ impl Prune {
         Ok(found)
     }
 
-    /// A share group ends with its last session, and loses its backlog. So one session of each group with a backlog stays.
+    /// A share group ends with its last session, and loses its messages. So one session of each group stays, unless the group is known to
+    /// have no messages: neither in a backlog at any member, nor in the queues of these sessions.
     fn keep_groups(&self, stale: &mut Vec<(Client, u64)>) -> Result<(), Failure> {
-        let backlogs =
-            self.away(&format!("{FEED_CLIENTS}$share/"))?.into_iter().filter(|it| it.queued > 0);
-        let of_group =
-            |it: Client| Some((it.client_id.strip_prefix(FEED_CLIENTS)?.to_owned(), it.queued));
-        let mut waiting: BTreeMap<String, u32> = backlogs.filter_map(of_group).collect();
-        let mut index = 0;
-        while !waiting.is_empty()
-            && let Some((client, _)) = stale.get(index)
-        {
-            let id = client.client_id.clone();
-            let reply =
-                self.api.attempt(GetClient::call().query(&ClientQuery { id: id.clone() }))?;
-            let filters =
-                if reply.status == 404 { Vec::new() } else { reply.accepted()?.read()?.filters };
-            let groups: Vec<_> =
-                filters.iter().filter_map(|it| waiting.remove_entry(&it.filter)).collect();
-            for (group, queued) in &groups {
-                let (id, group) = (id.escape_debug(), group.escape_debug());
-                let messages = counted(u64::from(*queued), "message");
-                output::print(&format!(
-                    "{id}: kept, because its group {group} has a backlog of {messages}\n"
-                ))?;
-            }
-            if groups.is_empty() {
-                index += 1;
-            } else {
-                stale.remove(index);
+        let (mut waiting, doubt) = self.backlogs()?;
+        let mut first_members = BTreeMap::new();
+        for (client, _) in stale.iter() {
+            for group in self.groups_of(&client.client_id)? {
+                *waiting.entry(group.clone()).or_default() += u64::from(client.queued);
+                first_members.entry(group).or_insert_with(|| client.client_id.clone());
             }
         }
+        let mut kept = BTreeSet::new();
+        for (group, id) in first_members {
+            let why = match (waiting[&group], &doubt) {
+                (0, None) => continue,
+                (0, Some(doubt)) => format!("may have a backlog: {doubt}"),
+                (count, _) => format!("has a backlog of {}", counted(count, "message")),
+            };
+            let (shown, group) = (id.escape_debug(), group.escape_debug());
+            output::print(&format!("{shown}: kept, because its group {group} {why}\n"))?;
+            kept.insert(id);
+        }
+        stale.retain(|(client, _)| !kept.contains(&client.client_id));
         Ok(())
+    }
+
+    /// The backlog of each group at all members together, and the reason why there may be more.
+    fn backlogs(&self) -> Result<(BTreeMap<String, u64>, Option<String>), Failure> {
+        let query = ClusterClientsQuery {
+            top: Some(BACKLOGS),
+            sort: ClientSort::Queued,
+            prefix: format!("{FEED_CLIENTS}$share/"),
+            ..ClusterClientsQuery::default()
+        };
+        let (mut waiting, reply) =
+            (BTreeMap::new(), self.api.attempt(ListClusterClients::call().query(&query))?);
+        if reply.status != 200 {
+            return Ok((waiting, Some("the node does not list the other members".into())));
+        }
+        let found = reply.read()?;
+        let backlogs: Vec<_> = listed(found.clients).collect();
+        let is_cut = backlogs.get(BACKLOGS - 1).is_some_and(|it| it.client.queued > 0);
+        for it in backlogs {
+            let group = it.client.client_id.trim_start_matches(FEED_CLIENTS).to_owned();
+            *waiting.entry(group).or_default() += u64::from(it.client.queued);
+        }
+        let silent = found.unanswered.first().map(|node| format!("{node} does not answer"));
+        Ok((waiting, silent.or(is_cut.then(|| format!("only {BACKLOGS} backlogs are listed")))))
+    }
+
+    fn groups_of(&self, id: &str) -> Result<Vec<String>, Failure> {
+        let reply =
+            self.api.attempt(GetClient::call().query(&ClientQuery { id: id.to_owned() }))?;
+        let filters =
+            if reply.status == 404 { Vec::new() } else { reply.accepted()?.read()?.filters };
+        Ok(filters.into_iter().map(|it| it.filter).filter(|it| it.starts_with("$share/")).collect())
     }
 
     fn away(&self, prefix: &str) -> Result<Vec<Client>, Failure> {

@@ -37,7 +37,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Syncs take {{ $value | humanizeDuration }}, and acknowledgements wait for them."}
       - alert: OutpostDropping
-        expr: rate(outpost_messages_dropped_total{reason=~"queue_full|outbox_full|memory|slow_.*|crashed|damaged"}[5m]) > 0
+        expr: rate(outpost_messages_dropped_total{reason=~"queue_full|outbox_full|group_ended|memory|slow_.*|crashed|damaged"}[5m]) > 0
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "Messages are dropped for the reason {{ $labels.reason }}. Run `outpost ledger`."}

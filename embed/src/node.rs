@@ -112,8 +112,7 @@ impl Builder {
             let (actors, functions) = std::mem::take(&mut *parts.lock());
             of_hook.get_or_init(|| Actors::new(node, actors, functions)).clone()
         };
-        let mut hooks = Hooks::default();
-        hooks.program = Some(Arc::new(program));
+        let hooks = Hooks { program: Some(Arc::new(program)), ..Hooks::default() };
         let running = outpost_node::Node::start_from(config, self.sources, hooks);
         let running = running.await.map_err(|why| Error::Start(why.to_string()))?;
         let actors =

@@ -125,7 +125,7 @@ impl Session {
     /// `None`: the packet was no message.
     async fn read(&mut self) -> Result<Option<Publish>, SessionError> {
         match self.wire.next().await? {
-            Packet::Publish(publish) => return Ok(Some(publish.into())),
+            Packet::Publish(publish) => return Ok(Some(*publish)),
             Packet::Suback(suback) => {
                 let mut answers = std::mem::take(&mut self.asked).into_iter().zip(suback.reasons);
                 if let Some((filter, reason)) = answers.find(|(_, reason)| reason.is_error()) {

@@ -311,6 +311,14 @@ impl Node {
         self.owns_process.store(true, Ordering::Relaxed);
     }
 
+    /// Runs a task of the program, such as a demo, until the node stops. The task begins again after it has panicked or returned.
+    pub fn supervise<F>(&self, name: String, begin: impl Fn() -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.tasks.start_endless("application", name, begin);
+    }
+
     /// Stops the node. Acknowledged messages are on disk already.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         // Boxed for the same reason as the start.

@@ -5,6 +5,37 @@ use serde_json::Value;
 use crate::clusters::drain::{run, shown};
 use crate::clusters::messages::{Member, Site, linked, start, three};
 use crate::support::client::{Client, Options};
+use crate::support::until;
+
+/// The group has an absent worker at a and at b, so each of the two has a part of the backlog.
+#[e2e]
+async fn pruning_and_kicking_see_the_backlog_of_a_group_at_all_members() {
+    let site = Site::new();
+    let [a, b, c] = Box::pin(three(&site)).await;
+    let old = Client::connect(b.mqtt(), Options::v5("old").kept(3_600)).await;
+    old.subscribe("$share/g/jobs", 1).await;
+    old.disconnect().await;
+    let other = Client::connect(a.mqtt(), Options::v5("other").kept(3_600)).await;
+    other.subscribe("$share/g/jobs", 1).await;
+    other.disconnect().await;
+    let shop = Client::connect(c.mqtt(), Options::v5("shop")).await;
+    for _ in 0..40 {
+        shop.publish("jobs", "7", 1).await;
+    }
+    let backlogs = async || listed(&c, &["--prefix", "$feed/$share"]).await.len();
+    let prune = async || shown(&b, &["client", "prune", "--away-for", "1s", "--dry-run"]).await;
+    until("both parts count", async || prune().await.contains("has a backlog of 40 messages"))
+        .await;
+    assert_eq!(backlogs().await, 2);
+    let kicked = shown(&b, &["client", "kick", "--end-session", "$feed/$share/g/jobs"]).await;
+    assert_eq!((kicked.matches("has ended").count(), backlogs().await), (2, 0), "{kicked}");
+    assert!(prune().await.contains("would end 1 session"));
+    a.stop().await;
+    assert!(prune().await.contains("may have a backlog: a does not answer"));
+    for member in [b, c] {
+        member.stop().await;
+    }
+}
 
 #[e2e]
 async fn a_member_lists_shows_and_disconnects_the_clients_of_all_members() {

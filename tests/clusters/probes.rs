@@ -14,6 +14,26 @@ use crate::support::node::TestNode;
 use crate::support::{http, until};
 
 #[e2e]
+async fn clients_that_keep_their_connections_leave_room_for_probes() {
+    let node =
+        TestNode::start_with(|config| config.listen.http.connections_max = 16, Hooks::default())
+            .await;
+    let (mut kept, mut closed) = (Vec::new(), 0);
+    for _ in 0..20 {
+        let mut stream = TcpStream::connect(node.http()).await.unwrap();
+        stream.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+        let mut answer = [0; 1_024];
+        let length = crate::support::within("an answer", stream.read(&mut answer)).await.unwrap();
+        closed +=
+            usize::from(String::from_utf8_lossy(&answer[..length]).contains("connection: close"));
+        kept.push(stream);
+    }
+    assert!(closed > 0);
+    assert_eq!(http::get(node.http(), "/livez").await.0, 200);
+    node.stop().await;
+}
+
+#[e2e]
 async fn a_new_member_is_ready_once_it_has_met_its_cluster_and_stays_so_in_a_cut() {
     let site = Site::new();
     let a = site.start("a", &[]).await;

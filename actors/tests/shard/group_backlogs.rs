@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use outpost_actors::ledger::DropReason;
 use outpost_actors::shard::{Drain, DrainPhase, Leave, ShardConfig};
-use outpost_mqtt::packet::{Connect, Packet};
+use outpost_mqtt::packet::{Ack, Connect, Packet, PacketId, ReasonCode, Unsubscribe};
 
 use crate::handover::stop;
 use crate::world::{Client, World, fleeting, publish, v5};
@@ -163,7 +163,78 @@ fn a_group_that_is_not_declared_ends_with_its_last_session_and_needs_no_disk() {
     world.cut(first);
     let later = worker(&mut world, 0, fleeting("later"), 1);
     assert_eq!(world.drain(later), [""; 0]);
-    assert_eq!(world.shard(0).ledger().dropped[DropReason::SessionEnded as usize], 50);
+    let dropped = |why: DropReason| world.shard(0).ledger().dropped[why as usize];
+    assert_eq!([DropReason::GroupEnded, DropReason::SessionEnded].map(dropped), [46, 4]);
+}
+
+#[test]
+fn a_group_whose_last_member_leaves_in_the_turn_that_begins_its_backlog_ends() {
+    let mut world = cluster(1, narrow);
+    let only = worker(&mut world, 0, v5("only"), 1);
+    let jobs = (1..=9).map(|n| Packet::Publish(publish("jobs", "job", 1, n).into()));
+    let filters = vec![GROUP.into()];
+    let leave = Unsubscribe { packet_id: PacketId::MAX, filters, user: Vec::new() };
+    world.send_all(only, jobs.chain([Packet::Unsubscribe(leave)]));
+    world.drain(only);
+    assert_eq!(world.shard(0).stats().queued, 0);
+}
+
+#[test]
+fn the_window_of_an_absent_worker_counts_as_backlog_and_returns_after_a_restart() {
+    for unsubscribes in [false, true] {
+        let mut world = cluster(1, declared);
+        let old = worker(&mut world, 0, v5("old"), 1);
+        send(&mut world, 0, 1..=3, 1);
+        if unsubscribes {
+            world.unsubscribe(old, GROUP);
+        }
+        world.cut(old);
+        let shown = |world: &World| world.shard(0).group_backlogs()[0].messages;
+        assert_eq!(shown(&world), 3);
+        world.sync();
+        world.crash(0);
+        assert_eq!(shown(&world), 3);
+        let new = worker(&mut world, 0, v5("new"), 1);
+        assert_eq!((sorted(world.drain(new)), shown(&world)), (all(1..=3), 0));
+    }
+}
+
+#[test]
+fn the_limit_of_a_backlog_counts_the_workers_that_have_left_before_it() {
+    let mut world = World::with(1, |config| {
+        declared(config);
+        config.queue_messages_max = 10;
+    });
+    let workers = ["a", "b", "c"].map(|id| worker(&mut world, 0, fleeting(id), 1));
+    workers.into_iter().for_each(|it| world.cut(it));
+    send(&mut world, 0, 1..=40, 1);
+    assert_eq!(backlog(&world, 0), 30);
+}
+
+#[test]
+fn workers_that_fail_in_a_loop_are_a_standstill_and_workers_that_work_are_none() {
+    for works in [false, true] {
+        let mut world = cluster(1, declared);
+        send(&mut world, 0, 1..=100, 1);
+        let mut standing = Vec::new();
+        for round in 0..7 {
+            let brief = worker(&mut world, 0, fleeting(&format!("pod-{round}")), 1);
+            world.sync();
+            let ids = world.take(brief).into_iter().filter_map(|packet| match packet {
+                Packet::Publish(job) if works => job.packet_id,
+                _ => None,
+            });
+            for id in ids.take(1 + round % 2) {
+                world.send(brief, Packet::Puback(Ack::new(id, ReasonCode::Success)));
+            }
+            let now = world.now();
+            standing = world.shard_mut(0).sample_effects(now).standing;
+            world.cut(brief);
+            world.pass(8_000);
+        }
+        let names: Vec<_> = standing.iter().map(|it| &*it.receiver).collect();
+        assert_eq!(names, if works { vec![] } else { vec!["$feed/$share/g/jobs"] });
+    }
 }
 
 #[test]

@@ -161,10 +161,7 @@ impl Actors {
         join_all(late.values().map(|entry| self.stop_one(entry))).await;
     }
 
-    pub(super) fn stop_where<'a>(
-        &'a self,
-        is_chosen: impl Fn(&Entry) -> bool,
-    ) -> BoxFuture<'a, ()> {
+    pub(super) fn stop_where(&self, is_chosen: impl Fn(&Entry) -> bool) -> BoxFuture<'_, ()> {
         let chosen: Vec<_> = self.all().into_iter().filter(|entry| is_chosen(entry)).collect();
         Box::pin(async move { _ = join_all(chosen.iter().map(|entry| self.stop_one(entry))).await })
     }
@@ -268,7 +265,7 @@ impl Feature for Actors {
     /// Mailboxes open before links and devices bring messages.
     fn prepare(&self) -> BoxFuture<'_, ()> {
         let specs = std::mem::take(&mut *self.specs.lock());
-        let prepare = |spec: Spec| async move {
+        let prepare = move |spec: Spec| async move {
             let entry = self.enter(None, &spec.name, spec.mailbox)?;
             entry.open_mailbox().await;
             self.prepared.lock().push((entry, spec.begin));
@@ -293,7 +290,7 @@ impl Feature for Actors {
             }
         }
         Box::pin(async move {
-            let all_set = join_all(flags.iter_mut().map(|flag| flag.wait_for(|is| *is).map(drop)));
+            let all_set = join_all(flags.into_iter().map(is_set));
             if timeout(START_WAIT, all_set).await.is_err() {
                 warn!(
                     "an application has not started within {START_WAIT:?}; devices are served meanwhile"
@@ -330,6 +327,10 @@ impl Feature for Actors {
             self.running_functions.stop().await;
         })
     }
+}
+
+async fn is_set(mut flag: watch::Receiver<bool>) {
+    _ = flag.wait_for(|is| *is).await;
 }
 
 fn refused(name: &str, why: &str) -> Error {

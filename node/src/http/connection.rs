@@ -7,6 +7,10 @@ use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 
 use actix_web::HttpRequest;
+use actix_web::body::MessageBody;
+use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::http::{ConnectionType, StatusCode};
+use actix_web::middleware::Next;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -38,6 +42,18 @@ pub(super) struct Places {
 /// Whether three quarters of the connections are taken. Callers that would keep theirs leave the rest to others.
 pub(crate) fn is_crowded(request: &HttpRequest) -> bool {
     request.conn_data::<Arc<Places>>().is_some_and(|places| places.is_crowded())
+}
+
+/// Ends a connection after its answer while the server is crowded. Clients that poll thus cannot keep probes and people out.
+pub(super) async fn close_when_crowded(
+    request: ServiceRequest,
+    next: Next<impl MessageBody>,
+) -> Result<ServiceResponse<impl MessageBody>, actix_web::Error> {
+    let mut response = next.call(request).await?;
+    if is_crowded(response.request()) && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
+    }
+    Ok(response)
 }
 
 impl Places {

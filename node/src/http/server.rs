@@ -146,6 +146,7 @@ fn serve(
             .wrap(from_fn(input::check))
             // The middleware that is added last runs first.
             .wrap(from_fn(guard::check))
+            .wrap(from_fn(super::connection::close_when_crowded))
             // Routes are tried in order, and devices use those of features most.
             .configure(|api| backend.routes(api))
             .configure(routes::all)

@@ -68,6 +68,18 @@ impl Tasks {
         let _ = self.tree.cast(TreeMsg::Add(child));
     }
 
+    /// Runs a task for which returning is a failure too.
+    pub fn start_endless<F>(
+        &self,
+        role: &'static str,
+        name: String,
+        begin: impl Fn() -> F + Send + Sync + 'static,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let _ = self.tree.cast(TreeMsg::Add(self.group.task(name, begin).with_role(role)));
+    }
+
     /// Returns when no task runs, and everything that the tasks own is released.
     pub async fn stop(&self) {
         self.group.stop().await;

@@ -121,6 +121,8 @@ impl Shard {
                 self.settle();
             }
         }
+        // A session that is handed over would keep a retained message that has lost against a later one.
+        has_more |= now_ms + STOP_GRACE_MS_MAX / 4 < end_ms && self.retained.owes_corrections();
         self.stopping =
             Some(Stopping { end_ms, last_seq, due_ms: has_more.then_some(now_ms + STEP_MS) });
         if !has_more {

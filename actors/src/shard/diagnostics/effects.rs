@@ -1,7 +1,7 @@
 //! Effects that show a fault whatever its cause: queues that stand still, refused senders, and lost stores.
 
 use outpost_flow::outcomes::RefusedSender;
-use outpost_flow::standstill::Standstills;
+use outpost_flow::standstill::{STANDSTILL_MS, Standstills};
 use outpost_model::{NodeId, Now};
 
 use crate::session::SessionId;
@@ -59,6 +59,8 @@ enum Queue {
 impl Shard {
     /// The driver calls this every few seconds, because a standstill is found between two calls.
     pub fn sample_effects(&mut self, now: Now) -> Effects {
+        // Members that fail again and again are never connected long enough to stand still themselves.
+        let groups = self.served_backlogs(STANDSTILL_MS * 3 / 4);
         let held_links = self.peers.held_links(now).filter_map(|(id, session, for_ms)| {
             let client = cut(&self.sessions.get(session)?.client_id).to_string();
             Some(HeldLink { node: self.peers.name(id), client, for_ms })
@@ -68,6 +70,7 @@ impl Shard {
             held_links: held_links.collect(),
             unserved: backlogs.filter(|it| it.messages > 0 && !it.is_served).collect(),
             standing: self.diagnostics.effects.standing(
+                &groups,
                 &self.sessions,
                 &self.connections,
                 &self.scheduler,
@@ -83,6 +86,7 @@ impl Shard {
 impl EffectWatch {
     fn standing(
         &mut self,
+        groups: &[(SessionId, Vec<SessionId>)],
         sessions: &Sessions,
         connections: &Connections,
         scheduler: &Scheduler,
@@ -93,6 +97,15 @@ impl EffectWatch {
             sessions.iter().filter(|(_, slot)| slot.queued > 0).filter_map(|(at, slot)| {
                 Some((Queue::Session(at, slot.number), completed(slot, connections, scheduler)?))
             });
+        let of_groups = groups.iter().map(|(backlog, members)| {
+            let taken = |member: &SessionId| {
+                let slot = &sessions[*member];
+                let [qos0, ..] = connections.get(slot.conn?)?.traffic().messages().sent;
+                Some(completed(slot, connections, scheduler)?.wrapping_add(qos0))
+            };
+            let position = members.iter().filter_map(taken).fold(0, u64::wrapping_add);
+            (Queue::Session(*backlog, sessions[*backlog].number), position)
+        });
         let linked = peers.every().filter(|(_, peer)| peer.is_up());
         let linked =
             linked.filter_map(|(id, peer)| Some((Queue::Outbox(id), peer.first_waiting()?)));
@@ -107,7 +120,7 @@ impl EffectWatch {
             let is_node = matches!(queue, Queue::Outbox(_));
             Some(StandingQueue { receiver, is_node, messages, for_ms })
         };
-        let standing = self.queues.sample(served.chain(linked), now.mono_ms);
+        let standing = self.queues.sample(served.chain(of_groups).chain(linked), now.mono_ms);
         standing.into_iter().filter_map(describe).collect()
     }
 }

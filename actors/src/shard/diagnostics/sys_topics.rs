@@ -303,8 +303,7 @@ impl SysTree<'_> {
             return None;
         }
         let topic = node_topic(name);
-        let message =
-            sys_message(&topic, state.into(), self.journal, self.now, self.message_ids);
+        let message = sys_message(&topic, state.into(), self.journal, self.now, self.message_ids);
         let values = &mut self.diagnostics.sys.values;
         if state == "forgotten" {
             values.remove(&topic);

@@ -1,6 +1,7 @@
 //! Restores the shard from the store at a start. Messages stay on disk until they are needed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use outpost_model::{Hlc, MessageId, NodeId, QoS, TopicFilter};
 use outpost_mqtt::received::ReceivedId;
@@ -297,7 +298,11 @@ impl Shard {
             };
             let queue = queues.entry(*session).or_default();
             match delivery {
-                Some(one) => {
+                Some((one, group)) => {
+                    // Its member may have unsubscribed since.
+                    group.inspect(|it| {
+                        self.router.note_held(it, *session, &self.sessions[*session])
+                    });
                     queue.first.get_or_insert(one.first);
                     self.recover_deliveries(*session, &one);
                 }
@@ -332,9 +337,9 @@ impl Shard {
         self.sessions.read_topics(|number| numbers.get(&number).copied(), trust, &mut self.journal)
     }
 
-    /// Counts the body of a delivery, and describes the delivery as a queue of one.
-    fn read_delivery_row(&mut self, seq: u64, row: &[u8]) -> QueueHead {
-        let record = record::decode::<DeliveryRecord>("delivery", row).ok();
+    /// Counts the body of a delivery, and describes the delivery as a queue of one. Also returns its share group.
+    fn read_delivery_row(&mut self, seq: u64, row: &[u8]) -> (QueueHead, Option<Arc<str>>) {
+        let mut record = record::decode::<DeliveryRecord>("delivery", row).ok();
         if let Some(record) = &record {
             let id = MessageId { node: NodeId(record.node), seq: record.seq };
             self.journal.count_body(id);
@@ -344,14 +349,16 @@ impl Shard {
                 self.message_ids.skip_to(id.seq);
             }
         }
-        QueueHead {
+        let group = record.as_mut().and_then(|record| record.share.take()).map(Arc::from);
+        let head = QueueHead {
             first: seq,
             end: seq + 1,
             messages: 1,
             bytes: record.as_ref().and_then(|record| record.bytes).unwrap_or(0).into(),
             has_qos2: record.as_ref().is_none_or(|record| record.qos >= QoS::ExactlyOnce as u8),
             is_unsorted: record.is_some_and(|record| record.origin.is_some()),
-        }
+        };
+        (head, group)
     }
 
     fn recover_deliveries(&mut self, session: SessionId, head: &QueueHead) {

@@ -55,6 +55,11 @@ impl Retained {
         self.unsettled.due_ms().map(|due_ms| due_ms.max(self.next_review_ms))
     }
 
+    /// Whether a review is planned, and a persistent session may lack the retained message of a topic.
+    pub(crate) fn owes_corrections(&self) -> bool {
+        self.unsettled.has_rows() && self.unsettled.due_ms().is_some()
+    }
+
     /// Publishers are not stored, so each session may have published a message from before this start.
     fn may_have_published(
         &self,

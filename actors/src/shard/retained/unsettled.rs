@@ -157,6 +157,10 @@ impl Unsettled {
 }
 
 impl UnsettledTopics {
+    pub(super) fn has_rows(&self) -> bool {
+        !self.stored.is_empty()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.all.len()
     }

@@ -28,6 +28,7 @@ struct Group {
     members: Vec<Member>,
     /// Index of the member that is asked first.
     next: usize,
+    most_members: usize,
     is_declared: bool,
     /// The last answer of [`Router::is_kept`], with the epoch of the router.
     kept: Option<(u64, bool)>,
@@ -85,10 +86,12 @@ impl Router {
             name: name.into(),
             members: Vec::new(),
             next: 0,
+            most_members: 0,
             is_declared: false,
             kept: None,
         });
         change(group);
+        group.most_members = group.most_members.max(group.members.len());
         if group.members.is_empty() && !group.is_declared {
             groups.all.remove(&id);
             groups.ids.remove(name);
@@ -121,7 +124,7 @@ impl Router {
     }
 
     /// The group of a shared filter, when it exists here.
-    pub(super) fn group_of(&self, name: &str) -> Option<u32> {
+    pub(crate) fn group_of(&self, name: &str) -> Option<u32> {
         self.groups.ids.get(name).copied()
     }
 
@@ -143,6 +146,10 @@ impl Router {
 
     pub(super) fn member_count(&self, id: u32) -> usize {
         self.groups.all.get(&id).map_or(0, |group| group.members.len())
+    }
+
+    pub(super) fn most_members(&self, id: u32) -> usize {
+        self.groups.all.get(&id).map_or(0, |group| group.most_members)
     }
 
     /// The sessions of a group's members.

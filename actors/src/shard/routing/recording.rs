@@ -189,7 +189,9 @@ mod tests {
         while batch.admits(Some(SessionId::at(1)), 1_000) {
             batch.payloads.extend([0; 1_000]);
         }
-        assert!(batch.bytes() > RECORDING_BYTES_MAX / 2 && batch.admits(Some(SessionId::at(2)), 1_000));
+        assert!(
+            batch.bytes() > RECORDING_BYTES_MAX / 2 && batch.admits(Some(SessionId::at(2)), 1_000)
+        );
         batch.payloads.resize(RECORDING_BYTES_MAX, 0);
         assert!(!batch.admits(Some(SessionId::at(3)), 1));
     }

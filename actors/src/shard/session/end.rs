@@ -64,7 +64,10 @@ impl Shard {
         } else {
             self.directory().leave_directory(&slot.client_id);
         }
-        self.ledger.drop(DropReason::SessionEnded, u64::from(slot.queued));
+        let has_group_ended =
+            slot.backlog_of().is_some_and(|it| self.router.group_of(it).is_none());
+        let why = if has_group_ended { DropReason::GroupEnded } else { DropReason::SessionEnded };
+        self.ledger.drop(why, u64::from(slot.queued));
         self.budget.recharge(Class::Queues, slot.charged, 0);
         self.sessions.take_from_node_queue(
             slot.queued.into(),

@@ -250,8 +250,8 @@ impl Shard {
         }
         let seq = self.sessions.next_seq(session, &self.takeover);
         let slot = &mut self.sessions[session];
-        if let Some(name) = share.as_ref().filter(|_| slot.conn.is_none()) {
-            self.router.member_changed(name, session, slot); // it has come from the former node of the session
+        if let Some(name) = share.as_ref().filter(|_| slot.conn.is_none() && slot.durable) {
+            self.router.note_held(name, session, slot);
         }
         let delivery = outgoing.to_delivery(seq, share);
         slot.next_seq += 1;

@@ -125,7 +125,8 @@ fn arbitrary_frames_change_nothing_outside_the_share() {
     let mut net = fleet(&Limits::default(), &Rules::default());
     report(&mut net, HUB, "lamp", 1);
     report(&mut net, B, "b-1", 1);
-    let state = |net: &Net| (net.nodes[HUB].service.fingerprint(), net.nodes[HUB].service.hlc_floor());
+    let state =
+        |net: &Net| (net.nodes[HUB].service.fingerprint(), net.nodes[HUB].service.hlc_floor());
     let (before, mut rng) = (state(&net), Rng(32));
     net.cut(HUB, A);
     let (leaf, now) = (net.nodes[A].id, net.now(HUB));

@@ -3,7 +3,6 @@
 use std::future::ready;
 use std::time::Duration;
 
-use actix_web::http::ConnectionType;
 use actix_web::http::header::{CONTENT_RANGE, ContentRangeSpec};
 use actix_web::web::{self, Data, Path, Payload, Query, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
@@ -19,9 +18,9 @@ use outpost_rollouts::Rollouts;
 use outpost_sites::Kind;
 
 use super::{Releases, wall_ms};
+use crate::http::AuditDetail;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed};
 use crate::http::typed::{self, answer, answer_with};
-use crate::http::{AuditDetail, is_crowded};
 
 /// The rest of a refused upload is read for this time. Most clients read the reason only after sending all.
 const DRAIN_FOR: Duration = Duration::from_secs(10);
@@ -76,11 +75,7 @@ async fn download(
     let found = file_of(&request).and_then(|(sha256, name)| catalog.lookup(sha256, &name, None));
     let (file, _) = found
         .ok_or_else(|| ApiError::new(404, "no release that this node trusts has this file"))?;
-    let mut response = releases.images.serve(&request, file, None);
-    if is_crowded(&request) {
-        response.head_mut().set_connection_type(ConnectionType::Close);
-    }
-    Ok(response)
+    Ok(releases.images.serve(&request, file, None))
 }
 
 async fn list(releases: Data<Releases>) -> HttpResponse {

@@ -89,7 +89,7 @@ impl Devices {
         let shadows = Arc::new(Mutex::new(Shadows {
             node: node.config.node.name.clone(),
             hardware: hardware.clone(),
-            shadows: node.shadows.clone(),
+            service: node.shadows.clone(),
             broker: Arc::new(node.data_thread.clone()),
             running: BTreeMap::new(),
             panicked: Arc::default(),

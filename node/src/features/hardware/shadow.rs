@@ -47,7 +47,7 @@ pub(super) fn thing(node: &str, device: &str) -> String {
 pub(super) struct Shadows {
     pub node: String,
     pub hardware: Hardware,
-    pub shadows: ShadowHandle,
+    pub service: ShadowHandle,
     pub broker: Arc<dyn Broker>,
     /// By thing. Dropping the set ends its tasks.
     pub running: BTreeMap<String, (Shadow, JoinSet<()>)>,
@@ -60,7 +60,7 @@ pub(super) struct Shadow {
     key: ShadowKey,
     device: String,
     hardware: Hardware,
-    shadows: ShadowHandle,
+    service: ShadowHandle,
 }
 
 /// The values that this process has taken from `desired`, by resource.
@@ -104,9 +104,9 @@ impl Shadows {
     fn start(&mut self, device: &str) {
         let entry = self.running.entry(thing(&self.node, device));
         let (owner, _) = entry.or_insert_with_key(|thing| {
-            let (hardware, shadows) = (self.hardware.clone(), self.shadows.clone());
+            let (hardware, service) = (self.hardware.clone(), self.service.clone());
             let shadow =
-                Shadow { key: ShadowKey::classic(thing), device: device.into(), hardware, shadows };
+                Shadow { key: ShadowKey::classic(thing), device: device.into(), hardware, service };
             let mut tasks = JoinSet::new();
             let reported = shadow.clone().keep_reported();
             let desired = shadow.clone().follow_desired(Arc::clone(&self.broker));
@@ -157,7 +157,7 @@ impl Shadow {
     async fn report_last(self) {
         let _ = self.report(&self.reported()).await;
         // The shadows publishes the update after its answer. A further question holds the node's stop until then.
-        self.shadows.ask(ShadowCommand::Time).await;
+        self.service.ask(ShadowCommand::Time).await;
     }
 
     fn reported(&self) -> Map<String, Value> {
@@ -285,7 +285,7 @@ impl Shadow {
     async fn request(&self, kind: RequestKind, body: Value) -> Answer {
         let (key, payload) = (self.key.clone(), body.to_string().into());
         match self
-            .shadows
+            .service
             .ask(|reply| ShadowCommand::HttpRequest { key, kind, payload, reply })
             .await
         {

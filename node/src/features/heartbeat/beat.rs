@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use actix_web::HttpResponse;
 use actix_web::http::header::RETRY_AFTER;
 use actix_web::web::{Bytes, Data, Path, Payload};
-use actix_web::{HttpRequest, HttpResponse};
 use outpost_devices::presence::Beat;
 use outpost_security::devices::check_name;
 use outpost_security::text;
@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use super::{Refusal, Tracker};
 use crate::auth::devices::DEFAULT_ROLE;
 use crate::http::error::{ApiError, within};
-use crate::http::{Backend, ShadowRequest, TopicRules, is_crowded};
+use crate::http::{Backend, ShadowRequest, TopicRules};
 use crate::system::clock;
 use crate::things::{Fact, Protocol};
 
@@ -27,7 +27,6 @@ pub(super) async fn beat(
     backend: Data<Arc<dyn Backend>>,
     rules: TopicRules,
     id: Path<String>,
-    request: HttpRequest,
     payload: Payload,
 ) -> Result<HttpResponse, ApiError> {
     let body = within(payload.to_bytes_limited(BEAT_BODY_BYTES_MAX)).await?;
@@ -44,11 +43,7 @@ pub(super) async fn beat(
         tracker.things.tell(&sender.id, Fact::Request { has_data: true });
         update_shadow(&***backend, &rules, ShadowKey::classic(&id), payload).await?;
     }
-    let mut response = HttpResponse::NoContent();
-    if is_crowded(&request) {
-        response.force_close();
-    }
-    Ok(response.finish())
+    Ok(HttpResponse::NoContent().finish())
 }
 
 /// A device whose heartbeats count.

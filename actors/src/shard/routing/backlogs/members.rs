@@ -168,7 +168,7 @@ impl Shard {
     pub(super) fn reclaim_from_absent(&mut self, name: &Arc<str>) {
         let absent = self.router.backlogs.all.get(name).map(|it| it.absent.clone());
         let mut budget = MOVED_AT_ONCE;
-        for (session, number) in absent.unwrap_or_default() {
+        for (session, number) in absent.unwrap_or_default().into_keys() {
             if self.reclaim(name, (session, number), &mut budget) {
                 self.router.backlogs.activate(name).absent.remove(&(session, number));
             }
@@ -205,6 +205,8 @@ impl Shard {
             self.move_delivery(session, &delivery, |it| {
                 it.push_to_backlog(name, &delivery.message, true, true);
             });
+            let absent = &mut self.router.backlogs.activate(name).absent;
+            absent.entry((session, number)).and_modify(|count| *count = count.saturating_sub(1));
             *budget -= 1;
         }
         false

@@ -56,8 +56,10 @@ struct Backlog {
     has_had_member: bool,
     /// The store has got a new name at this start, and had the deliveries below this number before.
     inherited_below: Option<u64>,
-    /// Index and number of the sessions of absent clients that may hold messages of the group.
-    absent: BTreeSet<(SessionId, u64)>,
+    /// The sessions of absent clients that may hold messages of the group, by slot and number, with the count of those messages.
+    absent: BTreeMap<(SessionId, u64), u32>,
+    /// The last time at which a member was connected here.
+    served_ms: Option<u64>,
     /// The peers that this node wants to pass messages to, with the number of the link.
     asks: BTreeMap<NodeId, (u64, Ask)>,
     /// The peers that want to pass messages to this node.
@@ -79,9 +81,23 @@ struct Situation {
 pub struct GroupBacklog {
     /// The filter as members write it.
     pub group: String,
+    /// With those in the windows of absent members.
     pub messages: u64,
     /// A member is connected, here or at a linked peer.
     pub is_served: bool,
+}
+
+impl Backlog {
+    fn len(&self, sessions: &Sessions) -> u32 {
+        // Some of the messages that an absent member held may have expired.
+        let held = self.absent.iter().filter_map(|((session, number), count)| {
+            let slot =
+                sessions.get(*session).filter(|it| it.number == *number && it.conn.is_none())?;
+            Some(slot.queued.min(*count))
+        });
+        held.chain(self.session.map(|session| sessions[session].queued))
+            .fold(0, u32::saturating_add)
+    }
 }
 
 impl Backlogs {
@@ -123,7 +139,7 @@ impl Backlogs {
 }
 
 impl Router {
-    /// The client of a member has connected or left, or the session of an absent one has subscribed or got a message.
+    /// The client of a member has connected or left, or the session of an absent one has subscribed.
     pub(crate) fn member_changed(
         &mut self,
         name: &Arc<str>,
@@ -131,10 +147,15 @@ impl Router {
         slot: &SessionSlot,
     ) {
         if slot.conn.is_none() && slot.durable {
-            self.backlogs.activate(name).absent.insert((session, slot.number));
+            self.backlogs.activate(name).absent.entry((session, slot.number)).or_default();
         } else if self.backlogs.all.contains_key(name) {
             self.backlogs.activate(name);
         }
+    }
+
+    /// The session of an absent client has one more message of a group: from its former node, or from the disk at a start.
+    pub(crate) fn note_held(&mut self, name: &Arc<str>, session: SessionId, slot: &SessionSlot) {
+        *self.backlogs.activate(name).absent.entry((session, slot.number)).or_default() += 1;
     }
 }
 
@@ -160,12 +181,20 @@ impl Shard {
         }
         let slot = &self.sessions[session];
         let filters = slot.subscriptions.iter().map(|(filter, _)| filter);
-        // A client may unsubscribe first, and then leave with a full window.
-        let body = self.scheduler.session(slot.cell).filter(|_| slot.durable);
-        let held =
-            body.iter().flat_map(|it| it.outbound.iter()).filter_map(|it| it.0.share.as_ref());
-        for name in filters.filter(|it| it.starts_with("$share/")).chain(held) {
+        for name in filters.filter(|it| it.starts_with("$share/")) {
             self.router.member_changed(name, session, slot);
+        }
+        // A client may unsubscribe first, and then leave with a full window.
+        let body =
+            self.scheduler.session(slot.cell).filter(|_| slot.durable && slot.conn.is_none());
+        let mut held: BTreeMap<&Arc<str>, u32> = BTreeMap::new();
+        for name in
+            body.iter().flat_map(|it| it.outbound.iter()).filter_map(|it| it.0.share.as_ref())
+        {
+            *held.entry(name).or_default() += 1;
+        }
+        for (name, count) in held {
+            self.router.backlogs.activate(name).absent.insert((session, slot.number), count);
         }
     }
 
@@ -225,7 +254,10 @@ impl Shard {
         let backlogs = &mut self.router.backlogs;
         let has_messages = backlogs.waiting(name, &self.sessions).is_some();
         let Some(it) = backlogs.all.get_mut(name) else { return false };
-        it.absent.retain(|(session, number)| {
+        if is_here {
+            it.served_ms = Some(self.now.mono_ms);
+        }
+        it.absent.retain(|(session, number), _| {
             let slot = self.sessions.get(*session).filter(|slot| slot.number == *number);
             slot.is_some_and(|slot| slot.conn.is_none() && slot.queued > 0)
         });
@@ -241,9 +273,11 @@ impl Shard {
     /// The backlog of each group with a member, a declaration or messages here, the longest first.
     pub fn group_backlogs(&self) -> Vec<GroupBacklog> {
         let Router { groups, backlogs, .. } = &self.router;
-        let with_queue = backlogs.all.iter().filter(|it| it.1.session.is_some()).map(|it| it.0);
+        let has_queue = |it: &Backlog| it.session.is_some() || !it.absent.is_empty();
+        let with_queue = backlogs.all.iter().filter(|it| has_queue(it.1)).map(|it| it.0);
         let names: BTreeSet<&Arc<str>> = groups.names().chain(with_queue).collect();
-        let length = |name| backlogs.waiting(name, &self.sessions).map_or(0, |slot| slot.queued);
+        let length =
+            |name: &Arc<str>| backlogs.all.get(name).map_or(0, |it| it.len(&self.sessions));
         let mut all: Vec<_> = names.into_iter().map(|name| (length(name), name)).collect();
         all.sort_by_key(|(messages, _)| std::cmp::Reverse(*messages));
         let describe = |(messages, name): (u32, &Arc<str>)| {
@@ -254,6 +288,24 @@ impl Shard {
             GroupBacklog { group: name.to_string(), messages: messages.into(), is_served }
         };
         all.into_iter().take(GROUPS_SHOWN_MAX).map(describe).collect()
+    }
+
+    /// The session of each backlog with messages whose group has had a connected member here within `within_ms`, and the sessions of
+    /// the present members.
+    pub(crate) fn served_backlogs(&mut self, within_ms: u64) -> Vec<(SessionId, Vec<SessionId>)> {
+        let (now_ms, mut found) = (self.now.mono_ms, Vec::new());
+        for name in self.router.backlogs.all.keys().cloned().collect::<Vec<_>>() {
+            let group = self.router.group_of(&name);
+            let members: Vec<_> = group.iter().flat_map(|id| self.router.members_of(*id)).collect();
+            let Some(backlog) = self.router.backlogs.all.get_mut(&name) else { continue };
+            if members.iter().any(|member| self.sessions[*member].conn.is_some()) {
+                backlog.served_ms = Some(now_ms);
+            }
+            let is_recent = backlog.served_ms.is_some_and(|at_ms| now_ms - at_ms < within_ms);
+            let waiting = backlog.session.filter(|it| is_recent && self.sessions[*it].queued > 0);
+            found.extend(waiting.map(|session| (session, members)));
+        }
+        found
     }
 
     pub(crate) fn queued_for_groups(&self) -> u64 {

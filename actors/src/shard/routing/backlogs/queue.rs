@@ -65,6 +65,9 @@ impl Shard {
         let session = self.sessions.new_session(&identity, &self.peers, &mut self.scheduler);
         self.router.adopt_backlog(session, &mut self.sessions);
         let group = self.router.group_of(name);
+        // The last member may leave before the end of this turn.
+        self.router.backlogs.activate(name).has_had_member =
+            group.is_some_and(|id| !self.router.is_declared(id));
         if is_kept || group.is_some_and(|id| self.is_kept(id)) {
             self.keep_on_disk(session);
         }
@@ -119,9 +122,9 @@ impl Shard {
         true
     }
 
-    /// A backlog may be as long as the queues of all its members together.
+    /// A backlog may be as long as the queues of the most members that its group has had.
     fn widen_backlog(&mut self, session: SessionId, group: Option<u32>) {
-        let members = group.map_or(0, |id| self.router.member_count(id));
+        let members = group.map_or(0, |id| self.router.most_members(id));
         self.sessions.widen_queue(session, members, &mut self.connections, &self.config);
     }
 

@@ -1,6 +1,5 @@
 //! The routes below `/ota/{device}` and `/tasmota`.
 
-use actix_web::http::ConnectionType;
 use actix_web::web::{self, Data, Path, Query, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
 use outpost_security::devices::check_name;
@@ -9,8 +8,8 @@ use outpost_update_clients::hawkbit::Refusal;
 use outpost_update_protocols::tasmota;
 
 use super::Server;
+use crate::http::TopicRules;
 use crate::http::error::{ApiError, method_not_allowed};
-use crate::http::{TopicRules, is_crowded};
 
 type Answer = Result<HttpResponse, ApiError>;
 
@@ -52,7 +51,7 @@ async fn check(
     let device = rules.own_name(&device)?;
     check_name(&device).map_err(|why| ApiError::bad_request(why.to_string()))?;
     let response = server.updaters.answer(&device, resource, &request, &parameters(&request)).await;
-    Ok(finish(response.map_err(Refusal::from)?, &request))
+    Ok(response.map_err(Refusal::from)?)
 }
 
 async fn tasmota_file(
@@ -67,12 +66,5 @@ async fn tasmota_file(
     let file = tasmota::file(&release, name).ok_or_else(|| {
         ApiError::new(404, format!("{} has no such image; a device with little flash needs tasmota-minimal.bin.gz in it", release.id()))
     })?;
-    Ok(finish(with_md5(server.images.serve(&request, file, None), file), &request))
-}
-
-fn finish(mut response: HttpResponse, request: &HttpRequest) -> HttpResponse {
-    if is_crowded(request) {
-        response.head_mut().set_connection_type(ConnectionType::Close);
-    }
-    response
+    Ok(with_md5(server.images.serve(&request, file, None), file))
 }

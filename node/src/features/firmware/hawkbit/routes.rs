@@ -3,7 +3,6 @@
 use std::future::{Ready, ready};
 use std::sync::{Arc, Once};
 
-use actix_web::http::ConnectionType;
 use actix_web::http::header::{CACHE_CONTROL, HOST, HeaderValue, RETRY_AFTER};
 use actix_web::web::{self, Bytes, Data, Payload, ServiceConfig};
 use actix_web::{FromRequest, HttpRequest, HttpResponse, dev};
@@ -15,8 +14,8 @@ use serde_json::Value;
 
 use super::Server;
 use crate::config::Config;
+use crate::http::TopicRules;
 use crate::http::error::{ApiError, method_not_allowed, within};
-use crate::http::{TopicRules, is_crowded};
 use crate::system::clock;
 
 /// The body of a hawkBit feedback or `configData`. A larger one gets 413 (`outpost_http_requests_total`). Lower: the
@@ -73,34 +72,36 @@ pub(super) fn all(api: &mut ServiceConfig) {
 
 async fn poll(call: Call) -> Answer {
     let (links, poll_s) = (call.links()?, call.config.hawkbit.poll_s);
-    Ok(call.json(&call.server.api.poll(&call.path.id, &links, poll_s, clock::now().wall_ms).await?))
+    Ok(Call::json(
+        &call.server.api.poll(&call.path.id, &links, poll_s, clock::now().wall_ms).await?,
+    ))
 }
 
 async fn config_data(call: Call, body: Payload) -> Answer {
     call.server.api.config_data(&call.path.id, &read(body).await?).await?;
-    Ok(call.stored())
+    Ok(Call::stored())
 }
 
 async fn deployment(call: Call) -> Answer {
-    Ok(call.json(&call.server.api.deployment(&call.path.id, &call.path.action, &call.links()?)?))
+    Ok(Call::json(&call.server.api.deployment(&call.path.id, &call.path.action, &call.links()?)?))
 }
 
 async fn cancellation(call: Call) -> Answer {
-    Ok(call.json(&call.server.api.cancellation(&call.path.id, &call.path.action)?))
+    Ok(Call::json(&call.server.api.cancellation(&call.path.id, &call.path.action)?))
 }
 
 async fn feedback(call: Call, body: Payload, subject: Subject) -> Answer {
     call.server.api.feedback(&call.path.id, &call.path.action, subject, &read(body).await?).await?;
-    Ok(call.stored())
+    Ok(Call::stored())
 }
 
 async fn artifacts(call: Call) -> Answer {
-    Ok(call.json(&call.server.api.artifacts(&call.path.id, &call.path.action, &call.links()?)?))
+    Ok(Call::json(&call.server.api.artifacts(&call.path.id, &call.path.action, &call.links()?)?))
 }
 
 async fn download(call: Call) -> Answer {
     let Segments { id, action, file, .. } = &call.path;
-    Ok(call.finish(call.server.api.download(id, action, file, &call.request).await?))
+    Ok(Call::finish(call.server.api.download(id, action, file, &call.request).await?))
 }
 
 /// A request whose sender may act for the device in its path.
@@ -148,22 +149,19 @@ impl Call {
         Links::of_host(http.cert.is_some(), host, tenant, id).map_err(ApiError::bad_request)
     }
 
-    fn json(&self, body: &Value) -> HttpResponse {
+    fn json(body: &Value) -> HttpResponse {
         let no_store = (CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        self.finish(HttpResponse::Ok().insert_header(no_store).json(body))
+        Self::finish(HttpResponse::Ok().insert_header(no_store).json(body))
     }
 
     /// SWUpdate gives up its update after 201 and 204.
-    fn stored(&self) -> HttpResponse {
-        self.finish(HttpResponse::Ok().finish())
+    fn stored() -> HttpResponse {
+        Self::finish(HttpResponse::Ok().finish())
     }
 
-    fn finish(&self, mut response: HttpResponse) -> HttpResponse {
+    fn finish(mut response: HttpResponse) -> HttpResponse {
         // Small clients compare the names of headers with their case.
         response.head_mut().set_camel_case_headers(true);
-        if is_crowded(&self.request) {
-            response.head_mut().set_connection_type(ConnectionType::Close);
-        }
         response
     }
 }
