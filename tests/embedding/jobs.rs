@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{Pen, builder, clerk, diary, has_problem, listed};
 use crate::support::client::{Client, Options, Properties};
-use crate::support::leaves::Fleet;
+use crate::support::leaves::{Fleet, cluster};
 use crate::support::relay::Front;
 use crate::support::{DEADLINE, http, until};
 
@@ -80,17 +80,17 @@ impl Actor for Keeper {
     type Message = String;
 
     async fn handle(&mut self, order: String, context: &Context) -> Result<(), BoxError> {
-        self.0.send(order.clone())?;
+        self.0.try_send(order.clone())?;
         Ok(context.reply(&order.len()).await?)
     }
 
     async fn handle_delta(&mut self, delta: Delta, context: &Context) -> Result<(), BoxError> {
         context.shadow(&delta.thing).report(&delta.state).await?;
-        Ok(self.0.send(delta.state.to_string())?)
+        Ok(self.0.try_send(delta.state.to_string())?)
     }
 
     async fn handle_health(&mut self, health: Health, _: &Context) -> Result<(), BoxError> {
-        Ok(self.0.send(format!("{} is {}", health.device, health.state))?)
+        Ok(self.0.try_send(format!("{} is {}", health.device, health.state))?)
     }
 }
 
@@ -137,10 +137,11 @@ async fn an_actor_gets_the_failure_and_the_recovery_of_a_device() {
 
 #[e2e]
 async fn an_actor_at_a_leaf_serves_the_cloud_over_a_cut_and_a_restart() {
-    let (fleet, front, (pen, mut diary)) = (Fleet::start().await, Front::bind().await, diary());
-    let mut config = fleet.paste(&fleet.add("site-7", json!({})).await, "gateway").await.unwrap();
-    crate::support::leaves::cluster(&mut config).seeds = vec![front.addr().to_string()];
-    let (relay, file) = (front.relay_to(fleet.hub.address()), fleet.path("site.toml"));
+    let (front, (pen, mut diary)) = (Front::bind().await, diary());
+    let fleet = Fleet::start_with(|config| cluster(config).advertise = Some(front.addr())).await;
+    let relay = front.relay_to(fleet.hub.config.cluster.as_ref().unwrap().bind);
+    let config = fleet.paste(&fleet.add("site-7", json!({})).await, "gateway").await.unwrap();
+    let file = fleet.path("site.toml");
     std::fs::write(&file, config.to_toml()).unwrap();
     let start = || {
         let (pen, mailbox) = (pen.clone(), Mailbox::new("cmd/site-7/valve").deltas("site-7-valve"));
@@ -150,7 +151,8 @@ async fn an_actor_at_a_leaf_serves_the_cloud_over_a_cut_and_a_restart() {
             .start()
     };
     let site = start().await.unwrap();
-    until("the link", async || fleet.hub.is_linked_to("site-7").await).await;
+    let status = async || http::get(site.http_address().unwrap(), "/api/v1/cluster").await.1;
+    until("the link", async || status().await["members"][0]["linked"] == true).await;
     let mut cloud = Client::connect(fleet.hub.mqtt(), Options::v5("cloud")).await;
     cloud.subscribe("site-7/reply/1", 1).await;
     request(&cloud, "cmd/site-7/valve", "\"open\"", "site-7/reply/1").await;

@@ -22,7 +22,7 @@ impl Actor for Unsteady {
         match self.1.fetch_add(1, SeqCst) % 200 {
             50 => panic!("a planted fault"),
             150 => Err("a planted error".into()),
-            _ => Ok(self.0.send(number.to_string())?),
+            _ => Ok(self.0.try_send(number.to_string())?),
         }
     }
 }
@@ -81,7 +81,7 @@ async fn messages_that_cannot_succeed_are_set_aside_with_their_reasons() {
     assert_eq!(lines[1]["user_properties"], json!([["set-aside", "no such valve"]]));
     let reason = "attempt 3 of 3 has failed: panicked: a planted fault";
     assert_eq!(lines[2]["user_properties"], json!([["set-aside", reason]]));
-    ask(&node, &["client", "queue", "drain", "$actor/valve:aside"]).await;
+    ask(&node, &["client", "queue", "drain", "--yes", "$actor/valve:aside"]).await;
     until("the end of the problem", async || problems(&node).await.is_empty()).await;
     node.stop().await;
     assert_eq!(diary.rest(), [""; 0], "an orderly stop repeats nothing");

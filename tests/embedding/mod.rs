@@ -4,7 +4,7 @@ use std::path::Path;
 
 use outpost::{Actor, BoxError, Builder, Context, Node, Reject};
 use serde_json::Value;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::support::outpost::command;
 use crate::support::{http, until, within};
@@ -53,12 +53,12 @@ async fn listed(node: &Node, name: &str) -> Value {
 }
 
 /// The lines that actors have written, in their order.
-struct Diary(UnboundedReceiver<String>);
+struct Diary(Receiver<String>);
 
-type Pen = UnboundedSender<String>;
+type Pen = Sender<String>;
 
 fn diary() -> (Pen, Diary) {
-    let (pen, lines) = unbounded_channel();
+    let (pen, lines) = channel(100_000);
     (pen, Diary(lines))
 }
 
@@ -90,7 +90,7 @@ impl Actor for Clerk {
     type Message = String;
 
     async fn handle(&mut self, order: String, context: &Context) -> Result<(), BoxError> {
-        self.0.send(order.clone())?;
+        self.0.try_send(order.clone())?;
         match &*order {
             "panic" => panic!("a planted fault"),
             "error" => Err("the valve is stuck".into()),

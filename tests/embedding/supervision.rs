@@ -17,7 +17,7 @@ impl Actor for Family {
     type Message = String;
 
     async fn start(&mut self, context: &Context) -> Result<(), BoxError> {
-        self.0.send(format!("start {}", context.name()))?;
+        self.0.try_send(format!("start {}", context.name()))?;
         if context.name() == "parent" {
             let pen = self.0.clone();
             context
@@ -29,12 +29,12 @@ impl Actor for Family {
 
     async fn handle(&mut self, order: String, context: &Context) -> Result<(), BoxError> {
         assert_ne!(order, "panic");
-        Ok(self.0.send(format!("{} {order}", context.name()))?)
+        Ok(self.0.try_send(format!("{} {order}", context.name()))?)
     }
 
     async fn stop(&mut self, context: &Context) -> Result<(), BoxError> {
         context.publish("farewell", context.name().to_owned()).await?;
-        Ok(self.0.send(format!("stop {}", context.name()))?)
+        Ok(self.0.try_send(format!("stop {}", context.name()))?)
     }
 }
 
@@ -57,7 +57,7 @@ async fn a_child_restarts_alone_and_stops_before_its_parent() {
     diary.expect(&["start parent", "start parent/child", "parent/child work"]).await;
 
     let mut device = Client::connect(node.mqtt_address().unwrap(), Options::v5("device")).await;
-    device.subscribe("farewell", 0).await;
+    device.subscribe("farewell", 1).await;
     node.stop().await;
     assert_eq!(diary.rest(), ["stop parent/child", "stop parent"]);
     assert_eq!(
@@ -78,7 +78,7 @@ impl Actor for Driver {
     }
 
     async fn handle(&mut self, order: String, _: &Context) -> Result<(), BoxError> {
-        Ok(self.0.send(order)?)
+        Ok(self.0.try_send(order)?)
     }
 }
 
@@ -135,12 +135,12 @@ impl Actor for Busy {
 
     async fn handle_timer(&mut self, timer: &str, _: &Context) -> Result<(), BoxError> {
         tokio::time::sleep(Duration::from_millis(2)).await;
-        Ok(self.0.send(timer.to_owned())?)
+        Ok(self.0.try_send(timer.to_owned())?)
     }
 
     async fn handle(&mut self, order: String, context: &Context) -> Result<(), BoxError> {
         context.cancel("tick");
-        Ok(self.0.send(order)?)
+        Ok(self.0.try_send(order)?)
     }
 }
 

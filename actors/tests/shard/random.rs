@@ -124,7 +124,11 @@ impl Run {
         let fuse = Arc::new(AtomicU32::new(0));
         for node in 0..nodes {
             let fuse = Arc::clone(&fuse);
-            let probe: Probe = Arc::new(move |_, _| {
+            let probe: Probe = Arc::new(move |role, _| {
+                // A panic at the journal restarts the whole shard, which needs the supervisor of a node.
+                if role == "journal" {
+                    return;
+                }
                 let burn = |turns: u32| turns.checked_sub(1);
                 let before = fuse.fetch_update(Ordering::SeqCst, Ordering::SeqCst, burn);
                 assert!(before != Ok(1), "planned fault");

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use outpost_store::{Listener, MemoryStore, ReadError, Row};
 
 use super::*;
-use crate::shard::HUB_GATHER_MS;
+use crate::shard::base::gathering::HUB_GATHER_MS;
 
 /// Notes how urgent its batches are.
 struct Watched(MemoryStore, Mutex<Vec<&'static str>>);
