@@ -44,7 +44,7 @@ jobs:
       # The check against Home Assistant needs a newer Python than Debian has, and Debian has no Kubernetes.
       - uses: mamba-org/setup-micromamba@v2
       # All parts but `arm`, which has the next job.
-      - run: .ci/release sweeps io-threads features docs packages chaos clients home-assistant kubernetes containers
+      - run: .ci/release sweeps io-threads features docs packages chaos clients embedding home-assistant kubernetes containers
       # Also after a failed check: the packages help to find its cause.
       - if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v4

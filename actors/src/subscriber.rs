@@ -7,12 +7,13 @@
 //! A subscriber keeps no message and never waits, so it answers at once and has no mailbox. An offer cannot change the
 //! subscription, which therefore outlives a panic.
 
-use crate::session::SessionId;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use outpost_model::QoS;
 use outpost_mqtt::packet::SubscribeOptions;
+
+use crate::session::SessionId;
 
 /// From a channel or a share group: messages on a topic that the filter matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

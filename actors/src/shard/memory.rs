@@ -5,10 +5,10 @@
 use outpost_flow::{Budget, Class, Pressure};
 use outpost_mqtt::window::HOT_BYTES_MAX;
 
+#[cfg(debug_assertions)]
 use super::CHECKED_MAX;
 use super::{ConnId, LogLevel};
 use crate::channel::Recipient;
-#[cfg(debug_assertions)]
 use crate::session::SessionId;
 use crate::shard::connection::Connections;
 use crate::shard::routing::Router;

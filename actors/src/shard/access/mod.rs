@@ -11,8 +11,6 @@ pub(crate) mod mount;
 mod review;
 pub(crate) mod service;
 
-use crate::session::SessionId;
-use crate::shard::Shard;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -22,8 +20,9 @@ use crate::cell::CellId;
 use crate::ports::{Action, Gate, Identity, Proof, Roles};
 use crate::reserved::is_control;
 use crate::reserved::{refusal, shadow_refusal};
+use crate::session::SessionId;
 use crate::shard::routing::service::owner_refusal;
-use crate::shard::{ConnId, Router, Sessions};
+use crate::shard::{ConnId, Router, Sessions, Shard};
 
 /// The part of a filter's topics that a client may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

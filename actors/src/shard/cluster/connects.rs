@@ -1,4 +1,5 @@
-//! The cluster's part in a CONNECT. The local broker calls these methods in their order, and knows nothing else of the cluster there.
+//! The cluster's part in a CONNECT. The local broker calls these methods from `check` to `may_lack_claims`, and knows nothing else of the
+//! cluster there. The methods after those are the parts of `claim_session`.
 
 use outpost_model::NodeId;
 use outpost_mqtt::packet::{Connack, Connect, ReasonCode};
@@ -61,7 +62,7 @@ impl ClusterConnects<'_> {
     }
 
     /// Claims the client id for this node. A clean start ends the earlier session. `None`: the CONNECT waits for another node, and
-    /// enters again.
+    /// `takeover/pending_connects.rs` lets it enter again. A node outside a cluster has no node to wait for.
     pub(crate) fn claim_session(self, mut entrant: Entrant) -> Option<(Entrant, Ended)> {
         let (shard, stays) = (self.0, entrant.stays());
         if shard.must_defer(entrant.conn, &entrant.identity.client_id, entrant.is_clean) {
@@ -208,7 +209,8 @@ impl ClusterConnects<'_> {
         }
         let is_away = !elsewhere.is_empty() || moving.is_some();
         let is_unsorted = |it| shard.takeover.is_unsorted(it) && shard.sessions[it].queued > 1;
-        if !is_away && (*waited == Waited::ForAll || !existing.is_some_and(is_unsorted)) {
+        if !is_away && (*waited == Waited::ForNodesAndSorting || !existing.is_some_and(is_unsorted))
+        {
             return Some(entrant);
         }
         shard.wait_for_session(entrant.conn, entrant.connect, entrant.identity, elsewhere);

@@ -3,7 +3,8 @@
 //! ```text
 //!  connect.rs ─admitted─▶ enter.rs ─session─▶ welcome.rs ─synced─▶ CONNACK
 //! ```
-//! These steps reach the cluster only through [`Shard::cluster`]. At a single node, those calls change nothing.
+//! These steps reach the cluster only through [`Shard::cluster`]. A single node needs four of those calls: `look_up` finds the
+//! session, `claim_session` ends it for a clean start, `new_session` makes one, and `resume` decides the flag Session Present.
 
 use bytestring::ByteString;
 use outpost_mqtt::alias::SentAliases;

@@ -16,8 +16,8 @@ pub(crate) enum Waited {
     NotYet,
     /// The other nodes have not sent the session in time.
     ForNodes,
-    /// The queue is sorted too.
-    ForAll,
+    /// Deliveries from several nodes have also been sorted into their order, in the session's queue.
+    ForNodesAndSorting,
 }
 
 /// An admitted client on the way to its session.

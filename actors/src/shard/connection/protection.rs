@@ -2,7 +2,6 @@
 //!
 //! Both count only connections that have logged in, so a stranger cannot turn them against a device.
 
-use crate::shard::SessionId;
 use std::net::IpAddr;
 
 use outpost_flow::duplicate_id::Takeover;
@@ -12,7 +11,7 @@ use crate::ports::Identity;
 use crate::shard::connection::reject::Cause;
 use crate::shard::diagnostics::incident::digest;
 use crate::shard::diagnostics::refusals::name;
-use crate::shard::{ConnId, Connections, Incident, IncidentKind, Protection, Sessions};
+use crate::shard::{ConnId, Connections, Incident, IncidentKind, Protection, SessionId, Sessions};
 
 impl Connections {
     /// A connection ends with the client's DISCONNECT.

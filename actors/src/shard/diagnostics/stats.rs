@@ -5,12 +5,11 @@ use outpost_model::NodeId;
 
 use crate::cell::{CellId, MAILBOX_MAX};
 use crate::ledger::Ledger;
-use crate::shard::GroupBacklog;
 use crate::shard::cluster::peers::backlog::PeerBacklog;
 use crate::shard::cluster::peers::custody::CustodyStats;
 use crate::shard::connection::traffic::{ListenerStats, Totals};
 use crate::shard::scheduler::Cell;
-use crate::shard::{Scheduler, Sessions, Shard};
+use crate::shard::{GroupBacklog, Scheduler, Sessions, Shard};
 
 /// An actor as `outpost actors` shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use outpost_mqtt::packet::ReasonCode;
 use crate::shard::durability::after_sync::{AckTo, AfterSync};
 use crate::shard::routing::requests::Asker;
 use crate::shard::routing::service::Service;
-use crate::shard::{Retained, Scheduler, Sessions, ShardJournal, Takeover};
+use crate::shard::{Scheduler, Sessions, Shard, ShardJournal};
 
 /// Publishes that are still to be acknowledged.
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl Acks {
         self.pending.is_empty()
     }
 
-    pub(crate) fn end_turn(&mut self) {
+    pub(crate) fn end_settle(&mut self) {
         self.crashed.clear();
     }
 
@@ -84,33 +84,6 @@ impl Acks {
 
     pub(crate) fn requests(&self, service: Service) -> usize {
         self.under_way[service.index()]
-    }
-}
-
-impl Takeover {
-    pub(crate) fn must_wait(
-        &self,
-        ack_to: AckTo,
-        id: MessageId,
-        reason: ReasonCode,
-        retained: &Retained,
-        sessions: &Sessions,
-        journal: &ShardJournal,
-    ) -> bool {
-        if sessions.has_held(ack_to) {
-            return true; // acknowledgements keep their order
-        }
-        if reason.is_error() {
-            return false;
-        }
-        // The QoS 2 packet id of a durable session is written to disk.
-        let is_written = match ack_to {
-            AckTo::Client { session, qos: QoS::ExactlyOnce, .. } => {
-                sessions.get(session).is_some_and(|s| s.durable)
-            }
-            _ => false,
-        };
-        is_written || journal.is_needed(id) || retained.was_written(id) || self.was_forwarded(id)
     }
 }
 
@@ -164,5 +137,28 @@ impl Sessions {
         {
             self.write_received(session, id, false, scheduler, journal);
         }
+    }
+}
+
+impl Shard {
+    /// Whether the acknowledgement of a message has to wait for the next sync.
+    pub(super) fn must_hold_ack(&self, ack_to: AckTo, id: MessageId, reason: ReasonCode) -> bool {
+        if self.sessions.has_held(ack_to) {
+            return true; // acknowledgements keep their order
+        }
+        if reason.is_error() {
+            return false;
+        }
+        // The QoS 2 packet id of a durable session is written to disk.
+        let is_written = match ack_to {
+            AckTo::Client { session, qos: QoS::ExactlyOnce, .. } => {
+                self.sessions.get(session).is_some_and(|s| s.durable)
+            }
+            _ => false,
+        };
+        is_written
+            || self.journal.is_needed(id)
+            || self.retained.was_written(id)
+            || self.takeover.was_forwarded(id)
     }
 }

@@ -284,14 +284,7 @@ impl Shard {
             if reason.is_error() {
                 self.sessions.forget_received(ack_to, &self.scheduler, &mut self.journal);
             }
-            if self.takeover.must_wait(
-                ack_to,
-                id,
-                reason,
-                &self.retained,
-                &self.sessions,
-                &self.journal,
-            ) {
+            if self.must_hold_ack(ack_to, id, reason) {
                 self.sessions.hold_ack(ack_to, reason, &mut self.journal);
             } else {
                 self.settle_ack(ack_to, reason);

@@ -198,7 +198,7 @@ impl Retained {
         self.written.contains(&id)
     }
 
-    pub(crate) fn end_turn(&mut self) {
+    pub(crate) fn end_settle(&mut self) {
         self.written.clear();
     }
 

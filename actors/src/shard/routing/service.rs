@@ -10,11 +10,10 @@ use crate::channel::Recipient;
 use crate::ports::Gate;
 use crate::reserved::{OF_ALARMS, OF_DEVICE, OF_JOBS, below_jobs, is_from_jobs, shadow_refusal};
 use crate::session::SessionId;
-use crate::shard::ALARM_EVENTS;
 use crate::shard::bridge::Kind;
 use crate::shard::routing::publish::Audience;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Access, Sessions, ShardConfig};
+use crate::shard::{ALARM_EVENTS, Access, Sessions, ShardConfig};
 
 /// Unanswered requests to one service. More are rejected with 0x97.
 pub(crate) const SERVICE_REQUESTS_MAX: usize = 10_000;

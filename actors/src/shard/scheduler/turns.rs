@@ -47,9 +47,9 @@ impl Shard {
         {
             self.run_until_settled();
         }
-        self.acks.end_turn();
-        self.takeover.end_turn();
-        self.retained.end_turn();
+        self.acks.end_settle();
+        self.takeover.end_settle();
+        self.retained.end_settle();
     }
 
     #[inline(never)]

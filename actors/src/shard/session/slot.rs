@@ -13,13 +13,12 @@ use crate::cell::CellId;
 use crate::ports::{Credential, FEED_CLIENTS, Identity};
 use crate::questions::is_asked;
 use crate::record::RightsRecord;
-use crate::shard::ConnId;
 use crate::shard::bridge::Kind;
 use crate::shard::diagnostics::refusals::SessionDrops;
 use crate::shard::session::full_queue::OldestRows;
 use crate::shard::session::qos0_buffer::Qos0Buffer;
 use crate::shard::session::subscriptions::Subscriptions;
-use crate::shard::{Mount, ShardConfig};
+use crate::shard::{ConnId, Mount, ShardConfig};
 
 /// A time of the monotonic clock in milliseconds, or never. One word, where an `Option` takes two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,6 +14,7 @@ mod verdicts;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use deliveries::HeldDeliveries;
 use hashbrown::HashMap;
 use outpost_model::Now;
 use outpost_mqtt::packet::ReasonCode;
@@ -26,7 +27,6 @@ use crate::shard::connection::Connection;
 use crate::shard::connection::reject::Cause;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Access, ConnId, Connections, Event, Events, Sessions, Shard};
-use deliveries::HeldDeliveries;
 pub(crate) use packets::WaitingPacket;
 use verdicts::{Known, Verdicts};
 

@@ -31,12 +31,11 @@ pub use restart::{HANDOVER_BYTES_MAX, HANDOVER_MS_MAX, HANDOVER_PAUSE_MS_MAX};
 pub use steps::{FORCED_PAUSE_MS_MAX, LEAVE_WILL_WAIT_MS_MAX};
 
 use crate::record;
-use crate::shard::Redirect;
 use crate::shard::cluster::peers::forgotten::{ForgetOrders, ORDER};
 use crate::shard::cluster::peers::links::Forgotten;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::connection::redirect::{DRAIN_RATE_MAX, Redirecting};
-use crate::shard::{Event, Events, LogLevel, Shard, ShardConfig, ShardJournal};
+use crate::shard::{Event, Events, LogLevel, Redirect, Shard, ShardConfig, ShardJournal};
 use heir::Inheritance;
 use steps::Leaving;
 

@@ -5,7 +5,6 @@
 //!
 //! [`Passing`]: outpost_membership::interest::Passing
 
-use crate::shard::FixedInterest;
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_membership::PeerFrame;
@@ -15,7 +14,9 @@ use outpost_membership::swim::MEMBERS_MAX;
 use outpost_model::{NodeId, Now, TopicFilter};
 
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{Events, LogLevel, Peers, Router, Shard, ShardConfig, ShardJournal};
+use crate::shard::{
+    Events, FixedInterest, LogLevel, Peers, Router, Shard, ShardConfig, ShardJournal,
+};
 
 impl Peer {
     /// The store that the filters and the outbox are for. 0: unknown.

@@ -3,16 +3,16 @@
 //! Retained messages and cluster state are ordered by stamps, so they are exchanged only with peers whose clocks are near.
 //! Entries that were stamped while this node's clock was ahead get correct stamps once the clock is right.
 
-use crate::shard::cluster::peers::Peer;
-use outpost_membership::takeover::ClockLead;
-use outpost_model::Message;
 use std::sync::Arc;
 
 use outpost_membership::PeerFrame;
+use outpost_membership::takeover::ClockLead;
+use outpost_model::Message;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, LwwMap, LwwPeer, NodeId, Now, SetBack};
 
 use crate::shard::base::clocks::EQUAL_MS;
+use crate::shard::cluster::peers::Peer;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{Clocks, Event, Events, LogLevel, Peers, Shard, ShardJournal};
 

@@ -155,7 +155,7 @@ impl Takeover {
     }
 
     /// Nothing refers to the messages of this turn any more.
-    pub(crate) fn end_turn(&mut self) {
+    pub(crate) fn end_settle(&mut self) {
         // Clearing an empty tree is not free, and this follows every packet.
         if !self.migrations.forwarded.is_empty() {
             self.migrations.forwarded.clear();

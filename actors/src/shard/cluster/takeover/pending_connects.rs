@@ -453,7 +453,8 @@ impl Shard {
     pub(crate) fn complete_connect(&mut self, client_id: &str) {
         let Some(waiting) = self.takeover.pending.waiting.remove(client_id) else { return };
         self.protocol_log().connect("connect_goes_on", client_id, &waiting.from);
-        let waited = if waiting.from.is_empty() { Waited::ForAll } else { Waited::ForNodes };
+        let waited =
+            if waiting.from.is_empty() { Waited::ForNodesAndSorting } else { Waited::ForNodes };
         self.enter_again(waiting.conn, waiting.identity, waited);
     }
 

@@ -24,12 +24,12 @@ mod stores;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use heirs::Heirs;
+use held::FormerStore;
 use outpost_model::{Hlc, Meter, NodeId, Now, Observe};
 
 use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::{Clocks, ClusterState, Peers, Shard, ShardConfig, Takeover};
-use heirs::Heirs;
-use held::FormerStore;
 pub use share_groups::SHARE_WAIT_MS;
 use share_groups::Stranded;
 pub use stores::{FORMER_IDS_MAX, HELD_MS_MAX};
