@@ -7,7 +7,7 @@ use clap::Args;
 use outpost_api::Route;
 use outpost_api::node::{Actor, ActorsQuery, ListActors};
 
-use super::api::Api;
+use super::api::SiteApi;
 use super::failure::Failure;
 use super::output::{self, Paint};
 
@@ -30,13 +30,13 @@ pub struct Actors {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    api: Api,
+    asked: SiteApi,
 }
 
 impl Actors {
     pub fn run(self) -> Result<(), Failure> {
         let query = ActorsQuery { role: self.role, state: self.state };
-        let reply = self.api.fetch(ListActors::call().query(&query))?;
+        let reply = self.asked.api().fetch(ListActors::call().query(&query))?;
         if self.json {
             return reply.print();
         }

@@ -7,7 +7,7 @@ use outpost_api::clients::{
     QueuedMessagesQuery,
 };
 
-use super::api::Api;
+use super::api::{Api, SiteApi};
 use super::call::Reply;
 use super::failure::Failure;
 use super::output;
@@ -39,7 +39,7 @@ struct Show {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    api: Api,
+    asked: SiteApi,
 }
 
 /// Print queued messages with payloads, one JSON object a line; the queue is not changed
@@ -57,7 +57,7 @@ struct Dump {
     #[arg(long, value_name = "PLACE", default_value_t = 0)]
     after: u64,
     #[command(flatten)]
-    api: Api,
+    asked: SiteApi,
 }
 
 /// Drop all messages that wait for a client now; they are counted as dropped with the reason `drained`
@@ -73,7 +73,7 @@ struct Drain {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    api: Api,
+    asked: SiteApi,
 }
 
 impl Queue {
@@ -92,7 +92,7 @@ fn fetch(api: &Api, id: &str) -> Result<Reply<ClientQueue>, Failure> {
 
 impl Show {
     fn run(self) -> Result<(), Failure> {
-        let reply = fetch(&self.api, &self.id)?;
+        let reply = fetch(&self.asked.api(), &self.id)?;
         if self.json {
             return reply.print();
         }
@@ -120,7 +120,7 @@ impl Dump {
         let (mut after, mut left) = (self.after, self.limit.unwrap_or(usize::MAX));
         while left > 0 {
             let query = QueuedMessagesQuery { id: self.id.clone(), after };
-            let reply = self.api.fetch(ListQueuedMessages::call().query(&query))?;
+            let reply = self.asked.api().fetch(ListQueuedMessages::call().query(&query))?;
             let messages = reply.entries("messages");
             for message in messages.iter().take(left) {
                 output::print(&format!("{message}\n"))?;
@@ -137,7 +137,7 @@ impl Dump {
 
 impl Drain {
     fn run(self) -> Result<(), Failure> {
-        let queued = fetch(&self.api, &self.id)?.read()?.queued;
+        let queued = fetch(&self.asked.api(), &self.id)?.read()?.queued;
         if !self.yes {
             let question = format!(
                 "Drop {} queued for {:?}?",
@@ -151,13 +151,13 @@ impl Drain {
         let (mut upto, mut drained, mut idle) = (0, 0, 0);
         while idle < IDLE_ROUNDS_MAX {
             let query = DrainQueueQuery { id: self.id.clone(), upto };
-            let done = self.api.call(DrainQueue::call().query(&query))?;
+            let done = self.asked.api().call(DrainQueue::call().query(&query))?;
             drained += done.drained;
             idle = if done.drained == 0 { idle + 1 } else { 0 };
             let Some(again) = done.again_upto else { break };
             upto = again;
         }
-        let left = fetch(&self.api, &self.id)?.read()?.queued;
+        let left = fetch(&self.asked.api(), &self.id)?.read()?.queued;
         if self.json {
             let body = serde_json::json!({ "drained": drained, "queued": left });
             return output::print(&format!("{body:#}\n"));

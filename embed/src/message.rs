@@ -29,6 +29,7 @@ pub struct Message {
     pub(crate) topic: ByteString,
     pub(crate) payload: Bytes,
     pub(crate) properties: Option<Arc<MessageProperties>>,
+    is_retained: bool,
 }
 
 impl Message {
@@ -68,14 +69,24 @@ impl Message {
         self.properties.iter().flat_map(|all| &all.user).map(|(name, value)| (&**name, &**value))
     }
 
+    /// Whether an actor gets this as a retained message, for a filter that is new in its mailbox. Such a message may be of any age.
+    pub fn is_retained(&self) -> bool {
+        self.is_retained
+    }
+
     pub(crate) fn of_packet(publish: Publish) -> Self {
-        let Publish { topic, payload, properties, .. } = publish;
-        Self { topic, payload, properties: properties.map(Arc::from) }
+        let Publish { topic, payload, properties, retain, .. } = publish;
+        Self { topic, payload, properties: properties.map(Arc::from), is_retained: retain }
     }
 
     pub(crate) fn of_shard(message: &outpost_model::Message) -> Self {
         let properties = message.properties.as_deref().cloned().map(Arc::new);
-        Self { topic: message.topic.clone(), payload: message.payload.clone(), properties }
+        Self {
+            topic: message.topic.clone(),
+            payload: message.payload.clone(),
+            properties,
+            is_retained: false,
+        }
     }
 }
 

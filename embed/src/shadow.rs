@@ -50,6 +50,14 @@ pub struct ShadowState {
     pub version: u64,
 }
 
+impl ShadowState {
+    /// The delta and the version, from a message on the topic `update/delta`.
+    pub(crate) fn of_notice(notice: &Message) -> Result<Self, Error> {
+        let Versioned { state: delta, version } = notice.json()?;
+        Ok(Self { delta, version, ..Self::default() })
+    }
+}
+
 /// The desired values of a shadow that differ from the reported ones. [`Actor::handle_delta`](crate::Actor::handle_delta) has an example.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -111,23 +119,19 @@ impl Shadow<'_> {
         self.update("desired", &to_json(state)?).await
     }
 
-    /// The delta of the newer of the two: the shadow, or a notification that may have waited in a mailbox.
-    pub(crate) async fn present_delta(
-        &self,
-        notification: &Message,
-    ) -> Result<Option<Delta>, Error> {
-        let notified: Versioned<Value> = notification.json()?;
-        let state = match self.get().await {
-            Ok(Some(shadow)) if shadow.version >= notified.version => shadow.delta,
-            Ok(None) => Value::Null,
-            Ok(Some(_)) | Err(_) => notified.state,
-        };
+    /// The shadow, unless the state from a notice is newer.
+    pub(crate) async fn state_or_notice(&self, noticed: ShadowState) -> ShadowState {
+        match self.get().await {
+            Ok(Some(shadow)) if shadow.version >= noticed.version => shadow,
+            Ok(None) => ShadowState::default(),
+            Ok(Some(_)) | Err(_) => noticed,
+        }
+    }
+
+    pub(crate) fn delta_of(&self, state: &ShadowState) -> Option<Delta> {
         let ShadowKey { thing, name } = self.key.clone();
-        Ok(state.as_object().is_some_and(|it| !it.is_empty()).then_some(Delta {
-            thing,
-            name,
-            state,
-        }))
+        let has_keys = state.delta.as_object().is_some_and(|it| !it.is_empty());
+        has_keys.then(|| Delta { thing, name, state: state.delta.clone() })
     }
 
     async fn update(&self, section: &str, state: &[u8]) -> Result<(), Error> {

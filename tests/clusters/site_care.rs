@@ -248,6 +248,14 @@ async fn the_dead_letters_and_the_devices_of_a_site_are_handled_from_the_cloud()
     let status = run(api, "status --site site-7").await.stdout;
     assert!(status.contains("add `--site site-7` to each command"), "{status}");
     assert!(ok(api, "client ls --site site-7").await.contains("radio"));
+    assert!(ok(api, "actors --site site-7").await.contains("radio"));
+    let away = Client::connect(site.mqtt(), Options::v5("away").kept(3600)).await;
+    away.subscribe("cmd/site-7/away", 1).await;
+    away.disconnect().await;
+    radio.publish("cmd/site-7/away", "stale order", 1).await;
+    assert!(ok(api, "client queue dump away --site site-7").await.contains("stale order"));
+    let drained = ok(api, "client queue drain away --yes --site site-7").await;
+    assert_eq!(drained, "away: 1 dropped, 0 queued\n");
     let ledger = async |line| ok(api, line).await;
     assert_ne!(ledger("ledger --site site-7").await, ledger("ledger").await);
     assert!(ok(api, "sink dead out --site site-7").await.contains("bad"));

@@ -9,6 +9,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use crate::support::outpost::command;
 use crate::support::{http, until, within};
 
+mod deltas;
 mod jobs;
 mod mailboxes;
 mod node;

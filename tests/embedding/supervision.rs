@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use outpost::{Actor, BoxError, Context, Mailbox, Node};
 
-use super::{Pen, builder, clerk, diary, listed, problems};
-use crate::support::client::{Client, Options};
-use crate::support::{http, until};
+use super::{Pen, ask, builder, clerk, diary, has_problem, listed, problems};
+use crate::support::client::{Client, Options, Properties};
+use crate::support::{DEADLINE, http, until};
 
 /// Writes its start and its stop into the diary. A parent has one child of its own kind.
 struct Family(Pen);
@@ -29,7 +29,11 @@ impl Actor for Family {
 
     async fn handle(&mut self, order: String, context: &Context) -> Result<(), BoxError> {
         assert_ne!(order, "panic");
-        Ok(self.0.try_send(format!("{} {order}", context.name()))?)
+        self.0.try_send(format!("{} {order}", context.name()))?;
+        if order == "hang" {
+            std::future::pending::<()>().await;
+        }
+        Ok(())
     }
 
     async fn stop(&mut self, context: &Context) -> Result<(), BoxError> {
@@ -67,6 +71,41 @@ async fn a_child_restarts_alone_and_stops_before_its_parent() {
     until("the release of the actor", async || Arc::strong_count(&owned) == 1).await;
 }
 
+#[e2e]
+async fn a_child_that_hangs_takes_neither_its_own_stop_nor_that_of_its_parent() {
+    let (pen, mut diary) = diary();
+    let node = Node::builder().temporary();
+    let node = node.spawn("parent", Mailbox::default(), move || Family(pen.clone()));
+    let node = node.start().await.unwrap();
+    node.client().send("child", "hang").await.unwrap();
+    diary.expect(&["start parent", "start parent/child", "parent/child hang"]).await;
+    node.stop().await;
+    assert_eq!(diary.rest(), ["stop parent/child", "stop parent"]);
+}
+
+/// Asks the actor on `valve` at its stop.
+struct Controller;
+
+impl Actor for Controller {
+    type Message = String;
+
+    async fn handle(&mut self, _: String, _: &Context) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    async fn stop(&mut self, context: &Context) -> Result<(), BoxError> {
+        Ok(context.request::<String>("valve", "close", DEADLINE).await.map(drop)?)
+    }
+}
+
+#[e2e]
+async fn an_actor_that_stops_can_still_use_the_actors_that_were_spawned_before_it() {
+    let (pen, mut diary) = diary();
+    let node = Node::builder().temporary().spawn("valve", Mailbox::new("valve"), clerk(&pen));
+    node.spawn("z", Mailbox::default(), || Controller).start().await.unwrap().stop().await;
+    assert_eq!(diary.rest(), ["close"]);
+}
+
 /// Cannot start while its device is absent.
 struct Driver(Pen, Arc<AtomicBool>);
 
@@ -97,6 +136,89 @@ async fn a_failing_start_is_a_problem_and_uses_up_no_attempts() {
     is_present.store(true, SeqCst);
     diary.expect(&["now"]).await;
     assert_eq!(problems(&node).await, [""; 0]);
+    node.stop().await;
+}
+
+#[e2e]
+async fn orders_that_were_drained_or_have_expired_while_start_failed_are_not_carried_out() {
+    let ((pen, mut diary), is_present) = (diary(), Arc::new(AtomicBool::new(false)));
+    let device = Arc::clone(&is_present);
+    let make = move || Driver(pen.clone(), Arc::clone(&device));
+    let node = Node::builder().temporary().spawn("pump", Mailbox::new("run"), make);
+    let node = node.start().await.unwrap();
+    let sender = Client::connect(node.mqtt_address().unwrap(), Options::v5("sender")).await;
+    for _ in 0..40 {
+        sender.publish("run", "\"drained\"", 1).await;
+    }
+    let drained = ask(&node, &["client", "queue", "drain", "--yes", "$actor/pump"]).await;
+    assert_eq!(drained, "$actor/pump: 40 dropped, 0 queued\n");
+    for (count, expiry_s, order) in [(40, 1, "\"expired\""), (1, 3600, "\"kept\"")] {
+        for _ in 0..count {
+            let properties = Properties { expiry_s: Some(expiry_s), ..Properties::default() };
+            sender.publish_with("run", order, 1, false, properties).await.await.unwrap();
+        }
+    }
+    until("the expiry", async || {
+        let queue = ask(&node, &["client", "queue", "dump", "$actor/pump"]).await;
+        !queue.contains("\"expires_in_s\":1,") && !queue.contains("\"expires_in_s\":1}")
+    })
+    .await;
+    is_present.store(true, SeqCst);
+    diary.expect(&["kept"]).await;
+    until("an empty mailbox", async || listed(&node, "pump").await["mailbox"] == 0).await;
+    node.stop().await;
+}
+
+/// Polls a sensor by a timer, and fails while the sensor is broken.
+struct Poller(Arc<AtomicBool>);
+
+impl Actor for Poller {
+    type Message = String;
+
+    async fn start(&mut self, context: &Context) -> Result<(), BoxError> {
+        context.every("poll", Duration::from_millis(20));
+        Ok(())
+    }
+
+    async fn handle_timer(&mut self, _: &str, _: &Context) -> Result<(), BoxError> {
+        if self.0.load(SeqCst) { Err("the sensor is broken".into()) } else { Ok(()) }
+    }
+
+    async fn handle(&mut self, _: String, _: &Context) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
+
+#[e2e]
+async fn a_timer_that_has_failed_is_a_problem_until_it_succeeds() {
+    let is_broken = Arc::new(AtomicBool::new(true));
+    let sensor = Arc::clone(&is_broken);
+    let make = move || Poller(Arc::clone(&sensor));
+    let node = Node::builder().temporary().spawn("poller", Mailbox::default(), make);
+    let node = node.start().await.unwrap();
+    has_problem(&node, "actor poller has failed at its timer \"poll\": the sensor is broken").await;
+    is_broken.store(false, SeqCst);
+    until("no problem", async || problems(&node).await.is_empty()).await;
+    node.stop().await;
+}
+
+#[e2e]
+async fn the_mailbox_of_a_child_is_no_orphan_while_its_parent_cannot_start() {
+    let (folder, (pen, _diary)) = (tempfile::tempdir().unwrap(), diary());
+    let of_family = pen.clone();
+    let family = move || Family(of_family.clone());
+    let node = builder(folder.path()).spawn("parent", Mailbox::default(), family);
+    node.start().await.unwrap().stop().await;
+
+    let is_present = Arc::new(AtomicBool::new(false));
+    let device = Arc::clone(&is_present);
+    let make = move || Driver(pen.clone(), Arc::clone(&device));
+    let node = builder(folder.path()).spawn("parent", Mailbox::default(), make);
+    let node = node.start().await.unwrap();
+    node.client().send("child", "work").await.unwrap();
+    assert_eq!(problems(&node).await, [""; 0]);
+    is_present.store(true, SeqCst);
+    has_problem(&node, "mailbox parent/child has 1 message, and no actor of this name runs").await;
     node.stop().await;
 }
 

@@ -234,6 +234,11 @@ impl Outbound {
         self.0.as_mut().map_or_else(Vec::new, |it| it.give_up((u64::MAX, limit), is_of_group))
     }
 
+    /// Like [`Outbound::give_up`], for one delivery.
+    pub fn give_up_one(&mut self, seq: u64) -> Option<Delivery> {
+        self.0.as_mut()?.give_up((seq + 1, 1), |delivery| delivery.seq == seq).pop()
+    }
+
     /// Removes the oldest unsent delivery in memory for which `may_go` is true.
     pub fn give_up_unsent(&mut self, may_go: impl Fn(&Delivery) -> bool) -> Option<Delivery> {
         self.0.as_mut()?.give_up_unsent(may_go)

@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::supervisor::{Actors, Entry, Spec};
+use super::entry::Entry;
+use super::supervisor::{Actors, Spec};
 use super::timers::Timers;
 use crate::message::to_json;
 use crate::{Actor, Client, Error, Mailbox, Message};

@@ -1,13 +1,16 @@
 //! The reading end of a mailbox. It outlives the lives of its actor, and keeps the first message until that message is acknowledged.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
 use futures_util::future::BoxFuture;
+use outpost_actors::broker::Unavailable;
 use outpost_actors::shard::LocalPublish;
 use outpost_mqtt::packet::PacketId;
 use outpost_node::mqtt::data_thread::Command;
+use outpost_shadow::ShadowKey;
 use parking_lot::Mutex;
 use serde_json::json;
 use tracing::warn;
@@ -39,6 +42,10 @@ pub(super) struct Inbox {
     has_opened: bool,
     first: Option<First>,
     attempts: Attempts,
+    /// The node's count of drains when it last confirmed a message. A drain takes the oldest messages, so the later ones were there too.
+    drains: u64,
+    /// For each shadow, the version in the last notice that was put at the end of the mailbox.
+    postponed: BTreeMap<ShadowKey, u64>,
 }
 
 /// The message that the actor works on.
@@ -48,6 +55,7 @@ struct First {
     digest: u64,
     /// The node may have sent the message before, so it may have ended the process.
     is_repeat: bool,
+    can_expire: bool,
     attempts: u32,
     /// The reason, once the message is to be set aside.
     given_up: Option<String>,
@@ -61,8 +69,19 @@ impl Inbox {
         attempts: Attempts,
         trouble: Arc<Mutex<Option<String>>>,
     ) -> Self {
-        let (session, opening, first) = (None, None, None);
-        Self { client, mailbox, session, opening, trouble, has_opened: false, first, attempts }
+        let (session, opening, first, drains) = (None, None, None, client.broker.drains());
+        Self {
+            client,
+            mailbox,
+            session,
+            opening,
+            trouble,
+            has_opened: false,
+            first,
+            attempts,
+            drains,
+            postponed: BTreeMap::new(),
+        }
     }
 
     /// One attempt to open the session, unless it is open. Dropping the future leaves the attempt to the next call.
@@ -88,7 +107,7 @@ impl Inbox {
             match session.next().await {
                 Ok(publish) => {
                     let (packet_id, is_repeat) = (publish.packet_id, publish.dup);
-                    let digest = digest(&publish);
+                    let (digest, can_expire) = (digest(&publish), publish.expiry_s.is_some());
                     let attempts = if is_repeat { self.attempts.of(digest) } else { 0 };
                     let message = Message::of_packet(publish);
                     self.first = Some(First {
@@ -96,6 +115,7 @@ impl Inbox {
                         packet_id,
                         digest,
                         is_repeat,
+                        can_expire,
                         attempts,
                         given_up: None,
                     });
@@ -105,8 +125,9 @@ impl Inbox {
         }
     }
 
-    /// Counts an attempt at the first message, and returns the message. `None`: the message has had its attempts.
+    /// Counts an attempt at the first message, and returns the message. `None`: the message is gone, or has had its attempts.
     pub(super) async fn begin_attempt(&mut self) -> Option<Message> {
+        self.forget_if_gone().await;
         let first = self.first.as_mut()?;
         if first.given_up.is_some() || first.attempts >= self.mailbox.attempts() {
             let count = first.attempts;
@@ -139,6 +160,20 @@ impl Inbox {
         }
     }
 
+    /// The handler has failed at the first message, a notice of a delta. A new notice at the end of the mailbox replaces it, so that the
+    /// other messages go first.
+    pub(super) async fn postpone_delta(&mut self, key: &ShadowKey) {
+        if let Ok(Some(version)) = queue_present_delta(&self.client, key).await {
+            self.postponed.insert(key.clone(), version);
+            self.acknowledge().await;
+        }
+    }
+
+    /// Whether the notice of a postponed delta lies between these two versions. That notice then stands for the earlier one.
+    pub(super) fn has_later_notice(&self, key: &ShadowKey, noticed: u64, present: u64) -> bool {
+        self.postponed.get(key).is_some_and(|later| noticed < *later && *later <= present)
+    }
+
     pub(super) async fn reject(&mut self, mut reason: String) {
         reason.truncate(reason.floor_char_boundary(REASON_BYTES));
         // MQTT allows no control characters in a property.
@@ -152,6 +187,30 @@ impl Inbox {
         self.opening = None;
         if let Some(session) = self.session.take() {
             session.close().await;
+        }
+    }
+
+    /// The first message may have expired or been drained since it left the mailbox.
+    async fn forget_if_gone(&mut self) {
+        let Some(First { packet_id: Some(id), message, can_expire, .. }) = &self.first else {
+            return;
+        };
+        let drains = self.client.broker.drains();
+        if !can_expire && drains == self.drains {
+            return;
+        }
+        let (name, id, payload) = (self.client.name.clone(), *id, message.payload.clone());
+        let broker = &self.client.broker;
+        match broker
+            .with(move |shard, now| shard.confirm_delivery(&name, (id, &payload), now))
+            .await
+        {
+            Ok(true) => self.drains = drains,
+            Ok(false) => self.first = None,
+            Err(why) => {
+                self.first = None;
+                self.lose_session(&why.into());
+            }
         }
     }
 
@@ -197,22 +256,22 @@ async fn open(
     }
     session.subscribe(&mailbox.subscriptions(), &known).await?;
     if is_first || !session.is_present {
-        queue_present_deltas(&client, &mailbox).await?;
+        // A shadow publishes its delta only when it changes, which may have been before the mailbox existed.
+        for (_, key) in &mailbox.shadows {
+            queue_present_delta(&client, key).await?;
+        }
     }
     Ok(session)
 }
 
-/// A shadow publishes its delta only when it changes, which may have been before the mailbox existed.
-async fn queue_present_deltas(client: &Client, mailbox: &Mailbox) -> Result<(), SessionError> {
-    for (topic, key) in &mailbox.shadows {
-        let state = Shadow { client, key: key.clone() }.get().await.ok().flatten();
-        if let Some(state) = state.filter(|state| !state.delta.is_null()) {
-            let payload = json!({ "state": state.delta, "version": state.version }).to_string();
-            let (id, delta) = (client.name.clone(), LocalPublish::new(topic.clone(), payload));
-            client.broker.with(move |shard, now| shard.queue_for(&id, delta, now)).await?;
-        }
-    }
-    Ok(())
+/// Appends a notice of the shadow's delta to the mailbox, and returns the version. `None`: no delta is known.
+async fn queue_present_delta(client: &Client, key: &ShadowKey) -> Result<Option<u64>, Unavailable> {
+    let state = Shadow { client, key: key.clone() }.get().await.ok().flatten();
+    let Some(state) = state.filter(|state| !state.delta.is_null()) else { return Ok(None) };
+    let payload = json!({ "state": state.delta, "version": state.version }).to_string();
+    let (id, notice) = (client.name.clone(), LocalPublish::new(key.topic("update/delta"), payload));
+    let is_queued = client.broker.with(move |shard, now| shard.queue_for(&id, notice, now)).await?;
+    Ok(is_queued.then_some(state.version))
 }
 
 async fn keep_aside(client: &Client, message: &Message, reason: &str) -> Result<(), SessionError> {

@@ -17,8 +17,7 @@ use crate::requests::REPLY_PREFIX;
 /// up the mailbox for longer.
 pub const ATTEMPTS_MAX: u32 = 8;
 
-/// Messages that have left a mailbox for its actor, and are not acknowledged yet. They no longer expire, and a drain of the queue does not
-/// take them back. Lower: a fast actor waits for its messages; higher: more memory for each actor.
+/// Messages that have left a mailbox for its actor, and are not acknowledged yet. Lower: a fast actor waits for its messages; higher: more memory for each actor.
 pub const MAILBOX_WINDOW: u16 = 32;
 
 /// The messages that an actor gets.
@@ -136,6 +135,14 @@ impl Mailbox {
 
     pub(super) fn is_health(&self, topic: &str) -> bool {
         self.has_health && topic == ALARM_EVENTS
+    }
+
+    /// Whether the node has queued this for an earlier version of the program, which had asked for deltas or events.
+    pub(super) fn is_leftover(&self, topic: &str) -> bool {
+        let matches = |filter: &ByteString| {
+            TopicFilter::new(filter.clone()).is_ok_and(|it| pattern_matches(it.pattern(), topic))
+        };
+        topic.starts_with('$') && !self.filters.iter().any(matches)
     }
 
     pub(super) fn may_reply_on(&self, topic: &str) -> bool {

@@ -10,6 +10,7 @@
 
 mod attempts;
 mod context;
+mod entry;
 mod inbox;
 mod life;
 mod mailbox;
@@ -57,7 +58,8 @@ pub trait Actor: Send + 'static {
         ready(Ok(()))
     }
 
-    /// Runs at an orderly stop, after the last handler and after the children have stopped. The node still serves. It does not run after a failure.
+    /// Runs at an orderly stop, after the children have stopped, and after the last handler has ended or [`STOP_TIMEOUT`] has cut it off.
+    /// The node and the actors that were spawned earlier still serve. It does not run after a failure.
     fn stop(&mut self, _context: &Context) -> impl Future<Output = Result<(), BoxError>> + Send {
         ready(Ok(()))
     }
@@ -73,6 +75,9 @@ pub trait Actor: Send + 'static {
 
     /// Handles the delta of a shadow that [`Mailbox::deltas`] names, like a message. The delta is the present one, so desired values that
     /// have been replaced meanwhile never arrive. A delta that exists when the actor is spawned arrives too.
+    ///
+    /// A delta that the handler leaves as it is, for example by reporting 80 for a desired 100, comes again at the next change of the shadow.
+    /// After an error or a panic, the delta comes again behind the waiting messages, for as long as it exists. Only a [`Reject`] sets it aside.
     ///
     /// ```
     /// use outpost::serde_json::json;

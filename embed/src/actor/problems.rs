@@ -1,21 +1,27 @@
-//! The entries of actors in the node's list of problems. Each follows from a session, so it outlasts a restart of the program.
+//! The entries of actors in the node's list of problems. Those about messages follow from sessions, so they outlast a restart of the program.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use outpost_actors::ports::ACTOR_CLIENTS;
 use outpost_node::mqtt::data_thread::Command;
 use outpost_problems::{Level, ListedProblem, SINGLY_LISTED_MAX, problem, shortened, unknown};
 
+use super::entry::Entry;
 use super::inbox::{ASIDE, REASON_PROPERTY};
-use super::supervisor::Entry;
 use crate::Client;
 
 const SUBJECT: &str = "actors";
 
+/// A method of an actor that has run for this long is listed.
+const SLOW_CALL: Duration = Duration::from_secs(30);
+
 pub(super) async fn find(client: &Client, entries: &[Arc<Entry>]) -> Vec<ListedProblem> {
     let sessions = client.broker.ask(|reply| Command::Sessions(ACTOR_CLIENTS.into(), reply)).await;
     let Ok(sessions) = sessions else { return vec![unknown(SUBJECT, "the data thread is down")] };
-    let mut found: Vec<_> = entries.iter().filter_map(|entry| closed_mailbox(entry)).collect();
+    let of_entry =
+        |entry: &Arc<Entry>| [closed_mailbox(entry), slow_call(entry), failed_timer(entry)];
+    let mut found: Vec<_> = entries.iter().flat_map(of_entry).flatten().collect();
     for session in sessions.iter().filter(|session| session.queued > 0 && !session.connected) {
         let (id, count) = (&*session.client_id, session.queued);
         let messages =
@@ -29,7 +35,7 @@ pub(super) async fn find(client: &Client, entries: &[Arc<Entry>]) -> Vec<ListedP
                 "`outpost client queue dump '{id}'` shows the messages, and `outpost client queue drain '{id}'` deletes them"
             );
             found.push(problem(Level::Warning, SUBJECT, format!("actor {actor}"), cause, remedy));
-        } else if entries.iter().all(|entry| entry.name != name) {
+        } else if !entries.iter().any(|entry| is_responsible(entry, name)) {
             let cause = format!("has {messages}, and no actor of this name runs");
             let remedy = format!(
                 "spawn the actor again, or delete the mailbox: `outpost client kick --end-session '{id}'`"
@@ -38,6 +44,27 @@ pub(super) async fn find(client: &Client, entries: &[Arc<Entry>]) -> Vec<ListedP
         }
     }
     shortened(found, "further actors with problems", "outpost client ls --queued")
+}
+
+/// The actor owns the mailbox, or may spawn its owner at the next start.
+fn is_responsible(entry: &Entry, mailbox: &str) -> bool {
+    mailbox
+        .strip_prefix(&entry.name)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/') && !*entry.is_serving.borrow())
+}
+
+fn slow_call(entry: &Entry) -> Option<ListedProblem> {
+    let (method, _) = entry.call.lock().filter(|(_, since)| since.elapsed() >= SLOW_CALL)?;
+    let cause = format!("has not returned from `{method}` for more than {SLOW_CALL:?}");
+    let remedy = "put a time limit on calls that can hang; a restart of the program ends this call";
+    Some(problem(Level::Warning, SUBJECT, format!("actor {}", entry.name), cause, remedy))
+}
+
+fn failed_timer(entry: &Entry) -> Option<ListedProblem> {
+    let (timer, cause) = entry.failed_timer.lock().clone()?;
+    let cause = format!("has failed at its timer {timer:?}: {cause}");
+    let remedy = "remove the cause; the next success of the timer ends this problem";
+    Some(problem(Level::Warning, SUBJECT, format!("actor {}", entry.name), cause, remedy))
 }
 
 fn closed_mailbox(entry: &Entry) -> Option<ListedProblem> {

@@ -1,13 +1,15 @@
 //! The actors of a program as a feature of its node: spawning them under the supervision tree, and stopping them in order.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::collections::btree_map;
 use std::future::poll_fn;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join_all, maybe_done};
 use outpost_actors::ports::ACTOR_CLIENTS;
 use outpost_actors::shard::ActorInfo;
 use outpost_actors::tree::{ChildSpec, Life, TaskGroup, TreeMsg};
@@ -22,12 +24,12 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::attempts::Attempts;
-use super::inbox::Inbox;
+use super::entry::{Entry, Phase};
 use super::{life, problems};
 use crate::{Actor, Client, Error, Mailbox};
 
-/// Time for an actor to end its handler, its children and its `stop`. The node then drops the actor, and an unfinished message comes again
-/// at the next start. Shorter: slow handlers are cut off; longer: a handler that hangs delays the stop.
+/// Time for an actor to end its handler at a stop, and again the time for its `stop`. The node then drops the call, and an unfinished message
+/// comes again at the next start. Shorter: slow handlers are cut off; longer: a handler that hangs delays the stop.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time for mailboxes to open, and then for actors to start, before the node lets devices in. Slower ones go on afterwards.
@@ -64,50 +66,6 @@ impl Spec {
 /// A supervised function without a mailbox.
 pub(crate) type Function = (String, Box<dyn Fn(Client) -> BoxFuture<'static, ()> + Send + Sync>);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
-    Running,
-    /// The actor takes no further message.
-    Stopping,
-    /// The actor is dropped wherever it waits.
-    Aborted,
-}
-
-/// A spawned actor, over all its lives.
-pub(super) struct Entry {
-    pub(super) name: String,
-    pub(super) mailbox: Arc<Mailbox>,
-    /// Its name is the client id of the mailbox.
-    pub(super) client: Client,
-    pub(super) inbox: Arc<tokio::sync::Mutex<Inbox>>,
-    /// The reason why the mailbox does not work.
-    pub(super) trouble: Arc<Mutex<Option<String>>>,
-    pub(super) phase: watch::Sender<Phase>,
-    /// The first `start` has ended, with any result.
-    pub(super) has_tried: watch::Sender<bool>,
-}
-
-impl Entry {
-    pub(super) fn parent(&self) -> Option<&str> {
-        self.name.rsplit_once('/').map(|(parent, _)| parent)
-    }
-
-    /// After a failure, such as a full disk, the mailbox is a problem of the node until the actor has opened it.
-    async fn open_mailbox(&self) {
-        _ = timeout(START_WAIT, self.inbox.lock().await.open()).await;
-    }
-
-    /// `None`: the actor has reached this phase first.
-    pub(super) async fn until<T>(&self, end: Phase, work: impl Future<Output = T>) -> Option<T> {
-        let mut phase = self.phase.subscribe();
-        tokio::select! {
-            biased;
-            () = phase.wait_for(|phase| *phase >= end).map(drop) => None,
-            result = work => Some(result),
-        }
-    }
-}
-
 pub(crate) struct Actors {
     me: Weak<Self>,
     pub(crate) client: Client,
@@ -116,6 +74,7 @@ pub(crate) struct Actors {
     tree: OnceLock<ActorRef<TreeMsg>>,
     /// `None` once the node stops.
     entries: Mutex<Option<BTreeMap<String, Arc<Entry>>>>,
+    spawns: AtomicU64,
     /// The actors and functions of the builder, until the node starts them.
     specs: Mutex<Vec<Spec>>,
     prepared: Mutex<Vec<(Arc<Entry>, Arc<Begin>)>>,
@@ -134,6 +93,7 @@ impl Actors {
             store: Arc::downgrade(node.store),
             tree: OnceLock::new(),
             entries: Mutex::new(Some(BTreeMap::new())),
+            spawns: AtomicU64::new(0),
             specs: Mutex::new(specs),
             prepared: Mutex::default(),
             functions: Mutex::new(functions),
@@ -148,7 +108,7 @@ impl Actors {
         let entry = self.enter(parent, &spec.name, spec.mailbox)?;
         // In a task, so that a caller who gives up leaves no mailbox without its actor.
         let spawned = tokio::spawn(async move {
-            entry.open_mailbox().await;
+            open_mailbox(&entry).await;
             actors.supervise(&entry, spec.begin);
         });
         spawned.await.map_err(|_| Error::Unavailable)
@@ -161,9 +121,22 @@ impl Actors {
         join_all(late.values().map(|entry| self.stop_one(entry))).await;
     }
 
+    /// Stops one actor after the other, the youngest first, because an actor may use those that were there at its start. Once that has
+    /// taken [`STOP_TIMEOUT`], the rest stop together, so that the times of slow actors do not add up.
     pub(super) fn stop_where(&self, is_chosen: impl Fn(&Entry) -> bool) -> BoxFuture<'_, ()> {
-        let chosen: Vec<_> = self.all().into_iter().filter(|entry| is_chosen(entry)).collect();
-        Box::pin(async move { _ = join_all(chosen.iter().map(|entry| self.stop_one(entry))).await })
+        let mut chosen: Vec<_> = self.all().into_iter().filter(|entry| is_chosen(entry)).collect();
+        chosen.sort_by_key(|entry| Reverse(entry.number));
+        Box::pin(async move {
+            let mut stops: Vec<_> =
+                chosen.iter().map(|entry| maybe_done(Box::pin(self.stop_one(entry)))).collect();
+            let one_by_one = async {
+                for stop in &mut stops {
+                    stop.await;
+                }
+            };
+            _ = timeout(STOP_TIMEOUT, one_by_one).await;
+            join_all(stops).await;
+        })
     }
 
     fn all(&self) -> Vec<Arc<Entry>> {
@@ -184,15 +157,11 @@ impl Actors {
         let name = parent.map_or_else(|| name.to_owned(), |parent| format!("{parent}/{name}"));
         let filters_max = self.config.borrow().limits.subscriptions_max;
         mailbox.check(filters_max).map_err(|why| refused(&name, &why))?;
-        let (mailbox, trouble, mut client) =
-            (Arc::new(mailbox), Arc::default(), self.client.clone());
+        let mut client = self.client.clone();
         client.name = format!("{ACTOR_CLIENTS}{name}").into();
         let attempts = Attempts::read(self.store.clone(), &name);
-        let inbox =
-            Inbox::new(client.clone(), Arc::clone(&mailbox), attempts, Arc::clone(&trouble));
-        let (phase, has_tried) = (watch::Sender::new(Phase::Running), watch::Sender::new(false));
-        let inbox = Arc::new(tokio::sync::Mutex::new(inbox));
-        let entry = Entry { name: name.clone(), mailbox, client, inbox, trouble, phase, has_tried };
+        let number = self.spawns.fetch_add(1, Ordering::Relaxed);
+        let entry = Entry::new((name.clone(), number), mailbox, client, attempts);
         match self.entries.lock().as_mut().ok_or(Error::Unavailable)?.entry(name) {
             btree_map::Entry::Vacant(place) => Ok(Arc::clone(place.insert(Arc::new(entry)))),
             btree_map::Entry::Occupied(_) => {
@@ -212,20 +181,13 @@ impl Actors {
     }
 
     async fn stop_one(&self, entry: &Arc<Entry>) {
-        entry.phase.send_modify(|phase| *phase = Phase::Stopping.max(*phase));
-        let close = async { entry.inbox.lock().await.close().await };
-        let mut close = std::pin::pin!(close);
-        if timeout(STOP_TIMEOUT, &mut close).await.is_err() {
-            warn!(
-                "application {} is dropped, because it has not stopped within STOP_TIMEOUT = {STOP_TIMEOUT:?}",
-                entry.name
-            );
-            entry.phase.send_replace(Phase::Aborted);
-            // An actor that blocks its thread cannot be dropped.
-            _ = timeout(Duration::from_secs(1), close).await;
-        }
-        // A life that was cut short has left its children.
+        entry.advance_to(Phase::Stopping);
+        let mut is_serving = entry.is_serving.subscribe();
+        let handler = is_serving.wait_for(|is| !is).map(drop);
+        end_in_time(entry, "its handler", Phase::CutOff, handler).await;
         self.stop_where(|child| child.parent() == Some(&entry.name)).await;
+        let close = async { entry.inbox.lock().await.close().await };
+        end_in_time(entry, "its stop", Phase::Aborted, close).await;
         let mut entries = self.entries.lock();
         let is_listed =
             |all: &BTreeMap<_, _>| all.get(&entry.name).is_some_and(|it| Arc::ptr_eq(it, entry));
@@ -267,7 +229,7 @@ impl Feature for Actors {
         let specs = std::mem::take(&mut *self.specs.lock());
         let prepare = move |spec: Spec| async move {
             let entry = self.enter(None, &spec.name, spec.mailbox)?;
-            entry.open_mailbox().await;
+            open_mailbox(&entry).await;
             self.prepared.lock().push((entry, spec.begin));
             Ok(())
         };
@@ -326,6 +288,25 @@ impl Feature for Actors {
             self.stop_all().await;
             self.running_functions.stop().await;
         })
+    }
+}
+
+/// After a failure, such as a full disk, the mailbox is a problem of the node until the actor has opened it.
+async fn open_mailbox(entry: &Entry) {
+    _ = timeout(START_WAIT, entry.inbox.lock().await.open()).await;
+}
+
+/// Waits for `end`. After [`STOP_TIMEOUT`], the phase `then` forces that end.
+async fn end_in_time(entry: &Entry, what: &str, then: Phase, end: impl Future<Output = ()>) {
+    let mut end = std::pin::pin!(end);
+    if timeout(STOP_TIMEOUT, &mut end).await.is_err() {
+        warn!(
+            "application {}: {what} is dropped, because it has not ended within STOP_TIMEOUT = {STOP_TIMEOUT:?}",
+            entry.name
+        );
+        entry.advance_to(then);
+        // A call that blocks its thread cannot be dropped.
+        _ = timeout(Duration::from_secs(1), end).await;
     }
 }
 

@@ -33,6 +33,10 @@ impl Timers {
         self.0.remove(name);
     }
 
+    pub(super) fn is_set(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.0.values().map(|timer| timer.due).min()
     }

@@ -23,13 +23,17 @@ use crate::cluster::queries::{ANSWER_BYTES_MAX, PEER_QUERIES_MAX, Responder};
 pub(crate) const SUBJECT: &str = "request";
 
 /// The routes that a leaf serves for its hub. None of them changes keys, people or rules, or publishes.
-const SERVED: [(&str, &str); 31] = [
+const SERVED: [(&str, &str); 35] = [
     ("GET", "/healthz"),
     ("GET", "/api/v1/problems"),
     ("GET", "/api/v1/stats"),
     ("GET", "/api/v1/ledger"),
     ("GET", "/api/v1/cluster"),
     ("GET", "/api/v1/clients"),
+    ("GET", "/api/v1/client/queue"),
+    ("GET", "/api/v1/client/queue/messages"),
+    ("POST", "/api/v1/client/queue/drain"),
+    ("GET", "/api/v1/actors"),
     ("GET", "/api/v1/rules"),
     ("GET", "/api/v1/things"),
     ("GET", "/api/v1/things/{name}"),

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use outpost_model::Now;
-use outpost_mqtt::window::{Delivery, Outbound};
+use outpost_mqtt::packet::PacketId;
+use outpost_mqtt::window::{Delivery, Outbound, packet_id_of};
 
 use crate::ledger::{DropReason, Exit};
 use crate::session::SessionId;
@@ -120,6 +121,42 @@ impl Shard {
         Some(page.finish())
     }
 
+    /// Whether a client in this process should still act on a message that it has received. A drain may have dropped the delivery
+    /// meanwhile, and a delivery that has expired is dropped now. After `false`, the client sends no acknowledgement.
+    pub fn confirm_delivery(
+        &mut self,
+        client_id: &str,
+        (id, payload): (PacketId, &[u8]),
+        now: Now,
+    ) -> bool {
+        self.set_now(now);
+        let Some(session) = self.sessions.of_client(client_id) else { return false };
+        let Some(body) = self.scheduler.session_mut(self.sessions[session].cell) else {
+            return false;
+        };
+        // Packet ids repeat, so after a long drain the id alone may name a later delivery.
+        let is_asked = |it: &&Delivery| packet_id_of(it.seq) == id && it.message.payload == payload;
+        let Some(asked) = body.outbound.iter().map(|(delivery, _)| delivery).find(is_asked) else {
+            return false;
+        };
+        if asked.message.expiry_left_s(self.clocks.time(now).wall_ms) != Some(0) {
+            return true;
+        }
+        let seq = asked.seq;
+        if let Some(expired) = body.outbound.give_up_one(seq) {
+            self.drop_delivery(session, &expired, DropReason::Expired);
+            self.transmit_again(session);
+            self.settle();
+        }
+        false
+    }
+
+    fn drop_delivery(&mut self, session: SessionId, delivery: &Delivery, reason: DropReason) {
+        let exit = self.notes().explain_drop(session, reason, &delivery.message);
+        let cost_bytes = delivery.message.cost_bytes() as u64;
+        self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes, exit);
+    }
+
     pub(crate) fn drain_queue(&mut self, session: SessionId, upto: u64) -> Option<Drained> {
         let slot = self.sessions.get(session)?;
         let (cell, number) = (slot.cell, slot.number);
@@ -166,9 +203,7 @@ impl Shard {
             self.sessions.note_deletion(self.journal.mark());
         }
         for delivery in gone {
-            let exit = self.notes().explain_drop(session, DropReason::Drained, &delivery.message);
-            let cost_bytes = delivery.message.cost_bytes() as u64;
-            self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes, exit);
+            self.drop_delivery(session, &delivery, DropReason::Drained);
         }
 
         Some(Drained { drained, again_upto: again.then_some(upto) })

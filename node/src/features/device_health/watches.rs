@@ -273,11 +273,12 @@ impl Watch {
             let key = watch_key(&format!("{text} {name} {condition}"));
             let text = condition.as_str().ok_or_else(|| "a check is a text".to_owned());
             let query = text.and_then(read_check).map_err(|why| {
-                (
-                    ".checks".to_owned(),
-                    format!("{name}: {why}"),
-                    "write it like \"reported.battery >= 15\" or \"reported.t < -15 HOLD 10m\"",
-                )
+                let remedy = if cfg!(feature = "rules") {
+                    "write it like \"reported.battery >= 15\" or \"reported.t < -15 HOLD 10m\""
+                } else {
+                    "use a build with the feature `rules`, or remove the check"
+                };
+                (".checks".to_owned(), format!("{name}: {why}"), remedy)
             });
             query.map(|(query, hold_ms)| Check { key, name: name.clone(), query, hold_ms })
         };

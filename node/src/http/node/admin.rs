@@ -89,9 +89,7 @@ impl NodeBackend {
                 of_client::<ListQueuedMessages>(&of, page)
             }
             AdminRequest::QueueDrain(id, upto) => {
-                let of = id.clone();
-                let drain = move |shard: &mut Shard, now| shard.queue_drain(&id, upto, now);
-                of_client::<DrainQueue>(&of, data_thread.with_durable(drain).await)
+                of_client::<DrainQueue>(&id, data_thread.drain_queue(id.clone(), upto).await)
             }
             AdminRequest::Retained(filter, after, limit) => body::<ListRetained>(
                 data_thread

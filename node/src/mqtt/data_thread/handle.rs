@@ -11,8 +11,8 @@ use futures_util::future::BoxFuture;
 pub use outpost_actors::broker::Unavailable;
 use outpost_actors::ports::{Admission, Method, Origin, Step};
 use outpost_actors::shard::{
-    ActorInfo, ConnId, ControlRequest, Incident, LocalPublish, Service, SessionView, Shard,
-    ShardStats, TraceRecord,
+    ActorInfo, ConnId, ControlRequest, Drained, Incident, LocalPublish, Service, SessionView,
+    Shard, ShardStats, TraceRecord,
 };
 use outpost_flow::Class;
 use outpost_membership::PeerFrame;
@@ -178,6 +178,8 @@ struct Inner {
     last_request_id: AtomicU64,
     /// See [`Shard::reads_polls`].
     reads_polls: AtomicBool,
+    /// Counts the drains of queues, so that a client in this process knows when its unacknowledged messages may be gone.
+    drains: AtomicU64,
     drops: Drops,
     turns: Arc<TurnStats>,
     io_threads: IoThreadList,
@@ -322,6 +324,20 @@ impl DataThreadHandle {
         let work = ShardWork(Box::new(move |shard, now, _| drop(sender.send(work(shard, now)))));
         self.send(Command::With(work, None)).await?;
         answer.await.map_err(|_| Unavailable)
+    }
+
+    /// [`Shard::queue_drain`], which returns when the rows are off the disk.
+    pub async fn drain_queue(&self, id: String, upto: u64) -> Result<Option<Drained>, Unavailable> {
+        let handle = self.clone();
+        self.with_durable(move |shard, now| {
+            handle.0.drains.fetch_add(1, Ordering::SeqCst);
+            shard.queue_drain(&id, upto, now)
+        })
+        .await
+    }
+
+    pub fn drains(&self) -> u64 {
+        self.0.drains.load(Ordering::SeqCst)
     }
 
     /// Disconnects the clients for a stop, and waits until the linked peers have their sessions, last messages and wills.
