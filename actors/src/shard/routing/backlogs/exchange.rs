@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use outpost_membership::PeerFrame;
 use outpost_membership::frame::GroupNote;
-use outpost_model::{NodeId, Now};
+use outpost_model::NodeId;
 
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::routing::backlogs::{Backlog, Situation};
@@ -56,10 +56,9 @@ impl Peers {
         linked.any(|(_, peer)| peer.interest().share(name).is_some_and(|it| it.live))
     }
 
-    /// Whether any peer has a member of a group, or has had one on a store that is lost.
-    pub(super) fn has_group(&self, name: &str, now: Now) -> bool {
+    /// Whether any peer has a member of a group.
+    pub(super) fn has_group(&self, name: &str) -> bool {
         self.iter().any(|(_, peer)| peer.interest().share(name).is_some())
-            || self.former_with_group(name, now).is_some()
     }
 }
 

@@ -261,7 +261,10 @@ impl Shard {
             let slot = self.sessions.get(*session).filter(|slot| slot.number == *number);
             slot.is_some_and(|slot| slot.conn.is_none() && slot.queued > 0)
         });
-        let is_active = (has_messages && (is_served || backlogs.seen.gives_away))
+        let is_for_lost_store =
+            || group.is_none() && self.peers.former_with_group(name, self.now).is_some();
+        let is_active = (has_messages
+            && (is_served || backlogs.seen.gives_away || is_for_lost_store()))
             || (is_served && !it.absent.is_empty())
             || (is_here && !it.offers.is_empty());
         if it.session.is_none() && it.absent.is_empty() && it.offers.is_empty() {

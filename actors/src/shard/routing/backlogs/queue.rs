@@ -13,6 +13,7 @@ use crate::ledger::Exit;
 use crate::ports::{FEED_CLIENTS, Identity};
 use crate::session::SessionId;
 use crate::shard::durability::outage::REREAD_MS;
+use crate::shard::routing::backlogs::MOVED_AT_ONCE;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::session::slot::Deadline;
 use crate::shard::{LogLevel, Router, Sessions, Shard};
@@ -77,7 +78,7 @@ impl Shard {
 
     /// Follows the members of a group. The backlog ends with the last member at any node (MQTT 5, §4.8.2).
     pub(super) fn review_backlog(&mut self, name: &Arc<str>, group: Option<u32>) {
-        let is_elsewhere = self.peers.has_group(name, self.now);
+        let is_elsewhere = self.peers.has_group(name);
         let has_member = is_elsewhere || group.is_some_and(|id| self.router.member_count(id) > 0);
         let Some(backlog) = self.router.backlogs.all.get_mut(name) else { return };
         let Some(session) = backlog.session else { return };
@@ -85,6 +86,13 @@ impl Shard {
         backlog.has_had_member = has_member || (backlog.has_had_member && group.is_none());
         let has_ended = backlog.has_had_member && !has_member;
         let queued = self.sessions[session].queued;
+        if !has_member
+            && group.is_none()
+            && queued > 0
+            && self.peers.former_with_group(name, self.now).is_some()
+        {
+            return self.hold_backlog(name, session);
+        }
         if group.is_none() && (has_ended || queued == 0) {
             if queued > 0 {
                 let text = format!(
@@ -102,6 +110,19 @@ impl Shard {
             self.keep_on_disk(session);
         }
         self.widen_backlog(session, group);
+    }
+
+    /// The only members of a group were on a store that is lost, so the backlog joins the messages that are held for that store.
+    fn hold_backlog(&mut self, name: &Arc<str>, session: SessionId) {
+        for _ in 0..MOVED_AT_ONCE {
+            let Some((delivery, ())) = self.take_from_backlog(session, |_, _| Ok(Some(()))) else {
+                return;
+            };
+            self.move_delivery(session, &delivery, |it| {
+                it.outboxes().hold_for_group(name, &delivery.message);
+            });
+        }
+        self.router.backlogs.wake_at(self.now.mono_ms);
     }
 
     /// Drops the messages that a copied store has in common with its original, once the original has shown that it runs. False
