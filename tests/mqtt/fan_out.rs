@@ -94,7 +94,9 @@ async fn many_are_written_to_in_one_call_and_nothing_is_lost_where_that_fails() 
     }
     assert_eq!(written_together(&["io_uring_setup:error=EPERM"]).await, (false, 0));
     if !is_granted {
-        return; // there is nothing to fail
+        crate::support::missing::give_up(
+            "this system grants no io_uring, so no call of it can fail",
+        );
     }
     let (_, interrupted) = written_together(&["io_uring_enter:error=EINTR:when=2+2"]).await;
     assert!(interrupted >= all, "{interrupted} of {all}");

@@ -101,9 +101,17 @@ mod tests {
 
     use super::*;
 
-    /// `None` where the system has no ring. Sends are made one by one there.
+    /// `None` where the system has no ring. The test then prints `NOT RUN`, and fails in CI.
     fn ring(sends_max: usize) -> Option<SendRing> {
-        SendRing::new(sends_max).inspect_err(|error| eprintln!("no ring here: {error}")).ok()
+        let not_run = |error: &io::Error| {
+            let thread = std::thread::current();
+            let line =
+                format!("NOT RUN: {}: no io_uring: {error}", thread.name().unwrap_or("a test"));
+            assert!(std::env::var_os("CI").is_none(), "{line}");
+            // Not `eprintln!`, which the harness hides for a passed test.
+            let _ = writeln!(io::stderr(), "\n{line}");
+        };
+        SendRing::new(sends_max).inspect_err(not_run).ok()
     }
 
     fn pair() -> (TcpStream, TcpStream) {
