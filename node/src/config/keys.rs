@@ -501,7 +501,7 @@ section! {
     pub struct Log {
         /// `off`, `error`, `warn`, `info`, `debug` or `trace` for Outpost's own records, or directives such as
         /// `info,outpost_cluster=debug`. With a single level, libraries log warnings only. `RUST_LOG` takes precedence.
-        /// `trace` writes a line for each packet.
+        /// To see the packets of a client, use `outpost trace`.
         pub level: String = "info".into(), applies Now;
         /// Bytes of each of the two chains of the audit log, in `audit/` of the data directory. Beyond this the oldest
         /// eighth is removed. Lower: a shorter history; higher: less room for messages, and a slower check.

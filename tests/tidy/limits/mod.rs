@@ -288,10 +288,20 @@ fn page(reachable: &[&Limit], all: &[Limit]) -> String {
         for limit in reachable.iter().filter(|limit| limit.section() == title) {
             let Limit { name, file, .. } = limit;
             let folder = file.split("/src/").next().unwrap_or_default();
+            let source = read(file);
+            // A constant of the same file, else a limit of the same crate, else one that the file imports from a pure crate.
             let constant = |other: &str| {
-                all.iter().find(|one| one.is(folder, other)).map(|one| one.value.clone())
+                let declared = source.split_once(&format!("const {other}:"));
+                let own = declared.and_then(|(_, rest)| rest.split_once('=')?.1.split_once(';'));
+                let near = all.iter().find(|one| one.is(folder, other));
+                let far = all.iter().find(|one| one.name == other && one.file.starts_with("core/"));
+                own.map(|(value, _)| value.to_owned()).or(near.or(far).map(|one| one.value.clone()))
             };
             let value = value::readable(name, &limit.value, &constant);
+            assert!(
+                !value.starts_with('`'),
+                "{file}: the page needs a number for `{name}`, not {value}"
+            );
             let _ = writeln!(page, "| [`{name}`](../../{file}) | {value} | {} |", meaning(limit));
         }
     }
