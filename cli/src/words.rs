@@ -1,6 +1,7 @@
 //! Words that users bring from other programs: synonyms, short forms, and tips for the rest.
 
 use std::ffi::OsString;
+use std::io::IsTerminal as _;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, FromArgMatches};
@@ -65,9 +66,13 @@ pub fn parse_in(
     build: &Build,
     line: impl IntoIterator<Item = OsString>,
 ) -> Result<Cli, clap::Error> {
-    let command =
+    let mut command =
         with_synonyms(build.with_stand_ins(crate::command())).disable_help_subcommand(false);
     let mut words: Vec<OsString> = line.into_iter().skip(1).collect();
+    // Scripts take the last word of `--version`, so only a person gets the commit without asking.
+    if std::io::stdout().is_terminal() || words.last().is_some_and(|word| word == "--verbose") {
+        command = command.version(outpost_node::this_build::long_version());
+    }
     let config = take_leading_config(&mut words);
     expand_lists(&command, &mut words);
     expand_short_forms(&mut words);

@@ -285,7 +285,8 @@ async fn the_program_names_its_commit_and_whether_it_is_optimized() {
     let commit = option_env!("OUTPOST_COMMIT").or(head.as_deref()).map(str::trim);
     let version = env!("CARGO_PKG_VERSION");
     let long = commit.map_or(version.to_owned(), |commit| format!("{version} ({commit})"));
-    assert_eq!(outpost(&["--version"]).await.stdout, format!("outpost {long}\n"));
+    assert_eq!(outpost(&["--version"]).await.stdout, format!("outpost {version}\n"));
+    assert_eq!(outpost(&["--version", "--verbose"]).await.stdout, format!("outpost {long}\n"));
     let status = outpost(&["status", "--url", &format!("http://{}", dev.http)]).await.stdout;
     assert!(status.contains(&format!(", version {long}, up ")), "{status}");
     let (_, health) = http::get(dev.http, "/healthz").await;
