@@ -2,6 +2,7 @@
 
 mod files;
 mod hosts;
+mod ports;
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use outpost_security::identity::is_node_name;
 
 pub(super) use self::files::{DROP_INS, ca_name, random_text};
 pub(super) use self::hosts::{first_host, node_name, of_this_machine as hosts_of_this_machine};
+pub(super) use self::ports::Ports;
 
 use self::files::{Folder, PASSWORD_FILE};
 use super::failure::Failure;
@@ -44,6 +46,8 @@ pub struct Init {
     /// A further host name or address for the certificate; may be repeated
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
+    #[command(flatten)]
+    ports: Ports,
 }
 
 impl Init {
@@ -54,7 +58,8 @@ impl Init {
         if !is_node_name(&name) {
             return Err(Failure::usage(format!("--name {name:?}: use 1 to 63 of a-z, 0-9 and -")));
         }
-        create(&dir, &name, self.host, true)?;
+        self.ports.check()?;
+        create(&dir, &name, self.host, self.ports, true)?;
         // A configuration that was there before may be broken, which `outpost config check` explains.
         if let Ok(written) = config::load(Some(dir.join(CONFIG_FILE)), Vec::new()) {
             card::warn_of_wear(&written);
@@ -68,11 +73,13 @@ pub(super) fn create(
     dir: &Path,
     name: &str,
     hosts: Vec<String>,
+    ports: Ports,
     with_next_steps: bool,
 ) -> Result<(), Failure> {
     let folder = Folder::lock(dir)?;
     let is_sample = is_unused(dir);
     if folder.has(CONFIG_FILE) && !is_sample {
+        ports.warn_if_given();
         return output::print(&unchanged(&folder, dir));
     }
     check_clock(clock::now().wall_ms)?;
@@ -82,10 +89,10 @@ pub(super) fn create(
     if !is_system {
         create_data_dir(&dir.join(data))?;
     }
-    let fingerprint = folder.prepare(name, &hosts, &password, &configuration(name, data))?;
+    let fingerprint = folder.prepare(name, &hosts, &password, &configuration(name, data, ports))?;
     // Printed first: after an interruption the user has the password, or a second run creates another.
     let next = if with_next_steps { next_steps(dir) } else { String::new() };
-    let printed = output::print(&(summary(dir, &hosts, &password, &fingerprint) + &next));
+    let printed = output::print(&(summary(dir, &hosts, ports, &password, &fingerprint) + &next));
     printed.map_err(|_| Failure::new("cannot print the password; run `outpost init` again"))?;
     folder.commit()
 }
@@ -151,21 +158,32 @@ fn create_data_dir(path: &Path) -> Result<(), Failure> {
     }
 }
 
-fn configuration(name: &str, data: &Path) -> String {
+fn configuration(name: &str, data: &Path, ports: Ports) -> String {
     let data = toml::Value::from(data.display().to_string()).to_string();
-    TEMPLATE.replace("{name}", name).replace("\"{data_dir}\"", &data)
+    TEMPLATE
+        .replace("{mqtt_port}", &ports.mqtt().to_string())
+        .replace("{mqtts_port}", &ports.mqtts().to_string())
+        .replace("{http_port}", &ports.http().to_string())
+        .replace("{name}", name)
+        .replace("\"{data_dir}\"", &data)
 }
 
-fn summary(dir: &Path, hosts: &[String], password: &str, fingerprint: &str) -> String {
+fn summary(
+    dir: &Path,
+    hosts: &[String],
+    ports: Ports,
+    password: &str,
+    fingerprint: &str,
+) -> String {
     let shown = hosts::shown(hosts);
-    let mqtt: Vec<_> = shown.iter().map(|host| format!("{host}:8883")).collect();
+    let mqtt: Vec<_> = shown.iter().map(|host| format!("{host}:{}", ports.mqtts())).collect();
     format!(
         "\
 A secure node, in {dir}. Its ports open at its next start.
 
   MQTT with TLS   {mqtt}
-  MQTT, plain     127.0.0.1:1883 (this machine only, with a login)
-  HTTP API        https://{first}:18080
+  MQTT, plain     127.0.0.1:{plain} (this machine only, with a login)
+  HTTP API        https://{first}:{http}
   user            admin
   password        {password}   (shown only now)
   CA              {fingerprint}
@@ -174,6 +192,8 @@ A secure node, in {dir}. Its ports open at its next start.
         dir = dir.display(),
         mqtt = mqtt.join("  "),
         first = shown[0],
+        plain = ports.mqtt(),
+        http = ports.http(),
     )
 }
 

@@ -83,3 +83,21 @@ async fn an_existing_ca_outlives_bad_arguments_and_signs() {
     assert_complete(folder).await;
     assert!(before.iter().all(|(path, file)| files(folder)[path] == *file));
 }
+
+#[e2e]
+async fn the_ports_of_a_new_node_are_chosen_and_must_differ() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    let same = outpost_in(folder, &format!("{INIT} --mqtt-port 8883")).await;
+    assert!(same.code == Some(2) && same.stderr.contains("must differ"), "{same:?}");
+    assert!(files(folder).is_empty());
+
+    let init = format!("{INIT} --mqtt-port 1884 --mqtts-port 8884 --http-port 18081");
+    let printed = outpost_in(folder, &init).await.stdout;
+    let written = fs::read_to_string(folder.join("outpost.toml")).expect("it is written");
+    for address in ["127.0.0.1:1884", ":8884", ":18081"] {
+        assert!(printed.contains(address) && written.contains(address), "{printed} {written}");
+    }
+    let again = outpost_in(folder, &init).await;
+    assert!(again.stderr.contains("the ports apply only to a new node"), "{again:?}");
+}

@@ -1,10 +1,11 @@
 # shellcheck shell=bash
 run 'outpost init'
 fill PASSWORD "$(awk '$1 == "password" { print $2 }' "$OUT")"
+before 'leaf add'
+cloud=$NODE
 run 'leaf add' '^outpost leaf join 127.0.0.1:17447 --name site-1'
 fill opl-… "$(grep -o 'opl-[^ ]*' "$OUT")"
 fill 3F9A… "$(sed -n 's/.*--fingerprint \([^ ]*\).*/\1/p' "$OUT")"
-run 'sed -i'
 shown checks.pressure >site/conf.d/pump.toml
 retry 'leaf ls' '^site-1 +ok'
 run 'device add'
@@ -16,13 +17,13 @@ retry '3.1'
 eventually grep -qF '{"pressure": 3.1}' "$application"
 retry 'shadow get' '"speed": 900'
 
-stop_node
+NODE=$cloud stop_node
 retry 'fleet -c site' '^site-1-pump +degraded +check .*reported.pressure is 0.4'
-retry 'fleet --all' '^site-1 +down +lost'
+stop_node
+retry 'leaf ls' '^site-1 +away'
 run 'shadow set'
 refused '' grep -qF 0.4 "$application"
 
-stop_node
 retry 'shadow get' '"speed": 1200'
 has '"speed": 400'
 retry 'shadow get' '"speed": 400'

@@ -79,6 +79,8 @@ pub(super) struct Join {
     #[arg(long)]
     no_start: bool,
     #[command(flatten)]
+    ports: init::Ports,
+    #[command(flatten)]
     proxy: ProxyOptions,
 }
 
@@ -105,7 +107,7 @@ impl Join {
             self.host = site_ca::install(&dir, &offer, joined.site_ca.as_ref(), &self.host)?;
         }
         if is_fresh {
-            init::create(&dir, &self.name, self.host.clone(), false)?;
+            init::create(&dir, &self.name, self.host.clone(), self.ports, false)?;
             self.write_firmware_url(&file)?;
         }
         // A former member keeps its rules, and so does a gateway that joins again.
@@ -181,8 +183,10 @@ impl Join {
         }
         let folder = file.with_file_name(FOLDER);
         if is_fresh {
+            self.ports.check()?;
             init::check_machine(&file.with_file_name(""))?;
         } else {
+            self.ports.warn_if_given();
             let present = config::load(Some(file.to_owned()), Vec::new())?;
             let (name, shown) = (&present.node.name, file.display());
             match &present.cluster {
