@@ -10,6 +10,7 @@ use outpost_cluster::tokens::{LOCK_FILE, TOKEN_VALID_MAX, TOKENS_FILE, Tokens};
 
 use super::failure::Failure;
 use super::{output, service_user};
+use crate::duration::Times;
 
 /// The files that a member of a cluster needs.
 pub(super) const NODE_FILES: [&str; 3] = [CA_FILE, NODE_FILE, NODE_KEY_FILE];
@@ -90,8 +91,8 @@ struct Token {
     /// Only for a node of this name; left out: any unused name
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Hours until the token expires, at most 168
-    #[arg(long, value_name = "HOURS", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=168))]
+    /// Time until the token expires, at most 7d; a number alone counts hours
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = Times::new("h", "1s", "168h").in_s::<u64>())]
     valid: u64,
 }
 
@@ -199,15 +200,19 @@ impl Token {
     fn run(self) -> Result<(), Failure> {
         let ca = Authority::load(&self.dir.join(CA_FILE), &self.dir.join(CA_KEY_FILE))
             .map_err(failed)?;
-        let valid = Duration::from_secs(self.valid * 3_600).min(TOKEN_VALID_MAX);
+        let valid = Duration::from_secs(self.valid).min(TOKEN_VALID_MAX);
         let token =
             Tokens::in_folder(&self.dir).create(self.name.as_deref(), valid).map_err(failed)?;
         service_user::give_if_system(&self.dir, &[TOKENS_FILE, LOCK_FILE])?;
         let name = self.name.as_deref().unwrap_or("NAME");
+        let time = match (self.valid % 3_600, self.valid % 60) {
+            (0, _) => format!("{} h", self.valid / 3_600),
+            (_, 0) => format!("{} min", self.valid / 60),
+            _ => format!("{} s", self.valid),
+        };
         output::print(&format!(
-            "{token}\n\nvalid for {} h and one node; on the new node:\n  outpost node join HOST:17447 --name {name} --token {token} \
+            "{token}\n\nvalid for {time} and one node; on the new node:\n  outpost node join HOST:17447 --name {name} --token {token} \
              --fingerprint {}\n",
-            self.valid,
             ca.fingerprint(),
         ))
     }

@@ -9,6 +9,7 @@ use outpost_cluster::listener_ca::{KeyType, ListenerCa};
 
 use super::failure::Failure;
 use super::output;
+use crate::duration::Times;
 
 /// Create certificates for MQTT listeners: a CA, servers, devices
 ///
@@ -73,9 +74,9 @@ struct To {
     /// Folder to write to, replacing existing files; left out: the CA's
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Days until the certificate expires
-    #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=3650))]
-    days: u64,
+    /// Time until the certificate expires; a number alone counts days
+    #[arg(long = "days", value_name = "TIME", default_value = "365", value_parser = Times::new("d", "1m", "3650d").in_s::<u64>())]
+    valid_s: u64,
 }
 
 impl Cert {
@@ -167,6 +168,6 @@ impl To {
     }
 
     fn valid(&self) -> Duration {
-        Duration::from_hours(24 * self.days)
+        Duration::from_secs(self.valid_s)
     }
 }

@@ -16,6 +16,7 @@ use super::api::Api;
 use super::call::read;
 use super::failure::Failure;
 use super::output;
+use crate::duration::seconds;
 
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
@@ -55,8 +56,8 @@ pub struct Drain {
     /// The move is permanent: clients should not return
     #[arg(long, requires = "to")]
     moved: bool,
-    /// Serve clients this long while /healthz fails; left out: 10 if clients are connected and --to is absent, else 0
-    #[arg(long, value_name = "SECONDS")]
+    /// Serve clients this long while /healthz fails; left out: 10s if clients are connected and --to is absent, else 0s
+    #[arg(long, value_name = "TIME", value_parser = seconds::<u32>)]
     grace: Option<u32>,
     /// Clients disconnected in a second; left out: 1000, the highest rate
     #[arg(long, value_name = "CLIENTS")]
@@ -71,7 +72,7 @@ pub struct Drain {
     #[arg(long, requires = "leave")]
     force: bool,
     /// Fail after this time, and name the reasons; the drain goes on
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "TIME", value_parser = seconds::<u64>)]
     timeout: Option<u64>,
     /// Serve clients again
     #[arg(long, conflicts_with_all = ["to", "yes", "leave", "grace", "rate", "timeout"])]

@@ -13,6 +13,7 @@ use outpost_api::features::things::{
 };
 
 use crate::api::{Api, SiteApi};
+use crate::duration::seconds;
 use crate::failure::Failure;
 use crate::output::{self, Paint, one_line};
 pub use show::{tally, verdict};
@@ -76,7 +77,7 @@ enum Verb {
         #[command(flatten)]
         devices: Selection,
         /// The length of the pause, such as 90s, 15m, 2h or 7d; left out: until `outpost fleet resume`
-        #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
+        #[arg(long = "for", value_name = "TIME", value_parser = seconds::<u32>)]
         for_s: Option<u32>,
         /// A note for the list
         #[arg(long, value_name = "TEXT")]
@@ -105,7 +106,7 @@ enum Verb {
         #[command(flatten)]
         devices: Selection,
         /// The device is down after this time without a message; 0: never; left out: the limit is learned
-        #[arg(long, value_name = "TIME", value_parser = seconds)]
+        #[arg(long, value_name = "TIME", value_parser = seconds::<u32>)]
         silent_after: Option<u32>,
     },
     /// Name the login that has published retained descriptions of devices, so that this node lists them
@@ -242,11 +243,6 @@ impl Selection {
 /// The device of this name. `None` also if the node does not answer, or is of an older release.
 pub fn find(api: &Api, name: &str) -> Option<ThingDetail> {
     api.call(GetThing::call().query(&ThingQuery { name: name.to_owned() })).ok()
-}
-
-pub(crate) fn seconds(text: &str) -> Result<u32, String> {
-    let seconds = outpost_model::duration::parse_s(text).and_then(|s| s.try_into().ok());
-    seconds.ok_or_else(|| "a time looks like 90s, 15m, 2h or 7d".to_owned())
 }
 
 fn label(text: &str) -> Result<(String, String), String> {

@@ -37,6 +37,7 @@ mod doctor;
 mod drain;
 #[cfg(feature = "hardware")]
 mod driver;
+mod duration;
 mod endpoint;
 mod failure;
 mod finding;
@@ -117,7 +118,7 @@ pub use failure::Failure;
 #[derive(Debug, Parser)]
 #[command(
     name = "outpost",
-    version = this_build::long_version(),
+    version = env!("CARGO_PKG_VERSION"),
     disable_help_subcommand = true,
     after_help = "Example:
   outpost dev                                  start a node on this machine, with commands to try

@@ -12,6 +12,7 @@ use super::api::Api;
 use super::call::Reply;
 use super::failure::Failure;
 use super::output::{self, Paint, one_line};
+use crate::duration::seconds;
 
 /// List LwM2M devices, and read, write or execute their resources
 #[derive(Debug, Args)]
@@ -64,8 +65,8 @@ struct Target {
     endpoint: String,
     /// Object, instance and resource, such as /3/0/9
     path: String,
-    /// Seconds to wait for the device, 240 at most; left out: 30
-    #[arg(long, value_name = "SECONDS")]
+    /// Longest wait for the device, 4m at most; left out: 30s
+    #[arg(long, value_name = "TIME", value_parser = seconds::<u32>)]
     wait: Option<u32>,
     /// Print JSON
     #[arg(long)]

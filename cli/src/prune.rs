@@ -13,9 +13,9 @@ use outpost_model::counted;
 
 use crate::api::Api;
 use crate::client::{PAGE, listed};
+use crate::duration::seconds;
 use crate::failure::Failure;
 use crate::finding::{duration, size};
-use crate::fleet::seconds;
 use crate::output;
 
 /// The longest backlogs of share groups that one request lists.
@@ -28,7 +28,7 @@ const BACKLOGS: usize = 500;
 )]
 pub(super) struct Prune {
     /// Only clients that have been away for so long, such as 90m or 14d
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, value_name = "TIME", value_parser = seconds::<u32>)]
     away_for: u32,
     /// Only client ids with this prefix
     #[arg(long, value_name = "TEXT", default_value = "")]

@@ -61,8 +61,8 @@ pub struct Publish {
     /// Send the message this many times
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "stdin_line")]
     repeat: u32,
-    /// Seconds between repetitions, fractions allowed
-    #[arg(long, value_name = "SECONDS", default_value_t = 0.0)]
+    /// Time between repetitions, such as 0.5 (seconds) or 5m
+    #[arg(long, value_name = "TIME", default_value_t = 0.0, value_parser = delay_s)]
     repeat_delay: f64,
     #[command(flatten)]
     connection: Connection,
@@ -264,4 +264,9 @@ impl Session {
         self.link.close().await;
         Ok(())
     }
+}
+
+fn delay_s(text: &str) -> Result<f64, &'static str> {
+    let with_unit = outpost_model::duration::parse_ms(text).map(|ms| ms as f64 / 1_000.0);
+    with_unit.or_else(|| text.parse().ok()).ok_or("a time looks like 0.5, 200ms or 5m")
 }

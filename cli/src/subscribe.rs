@@ -15,6 +15,7 @@ use super::mqtt::remedy::{no_connection, not_acknowledged};
 use super::mqtt::{Broken, Connection, Event, Link, Outgoing, Received, Subscription};
 use super::output::{self, Say, runtime};
 use super::pipe;
+use crate::duration::Times;
 
 /// Unacknowledged removals of `--remove-retained`. They cannot wait for room, because their acknowledgements arrive
 /// behind the retained messages. Beyond this the command fails, and another run removes the rest.
@@ -68,8 +69,8 @@ pub struct Subscribe {
     /// End after this many messages
     #[arg(short = 'C', value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// End after this many seconds, with exit code 27
-    #[arg(short = 'W', value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    /// End after this time, such as 30 (seconds) or 5m, with exit code 27
+    #[arg(short = 'W', value_name = "TIME", value_parser = Times::new("s", "1s", "136y").in_s::<u64>())]
     timeout: Option<u64>,
     /// End as soon as the subscriptions are acknowledged
     #[arg(short = 'E')]

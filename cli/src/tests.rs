@@ -66,6 +66,29 @@ fn the_usual_options_of_mosquitto_sub_are_accepted() {
     }
 }
 
+/// Flags that bound a wait for one answer of a device refuse five minutes, and name their range.
+#[test]
+fn every_flag_for_a_time_takes_a_unit() {
+    fn check(command: &clap::Command, found: &mut usize) {
+        for flag in command.get_arguments() {
+            let value = flag.get_value_names().and_then(<[_]>::first).map_or("", |it| it.as_str());
+            let place = format!("{} {}", command.get_name(), flag.get_id());
+            assert!(!["MS", "SECONDS", "MINUTES", "HOURS", "DAYS"].contains(&value), "{place}");
+            if value == "TIME" {
+                let alone = clap::Arg::new("time").value_parser(flag.get_value_parser().clone());
+                let time = if flag.get_id() == "timeout_ms" { "5s" } else { "5m" };
+                let taken = clap::Command::new("x").arg(alone).try_get_matches_from(["x", time]);
+                assert!(taken.is_ok(), "{place}: {taken:?}");
+                *found += 1;
+            }
+        }
+        command.get_subcommands().for_each(|below| check(below, found));
+    }
+    let mut found = 0;
+    check(&command(), &mut found);
+    assert!(found > 30, "{found}");
+}
+
 #[test]
 fn a_configuration_may_stand_before_the_command() {
     for (before, behind) in [

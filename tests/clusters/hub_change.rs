@@ -88,7 +88,12 @@ async fn a_command_moves_an_absent_leaf_with_its_backlog_and_a_leaving_hub_moves
     send(&app, "cmd/site-7/door", 0..20).await;
 
     let moved = fleet.set("site-7", json!({ "hub": "cloud-2" })).await;
-    assert_eq!((&moved["leaf"]["hub"], &moved["line"]), (&json!("cloud-2"), &json!(null)));
+    assert_eq!(
+        (&moved["leaf"]["hub"], &moved["leaf"]["next_hub"]),
+        (&json!("cloud-2"), &json!(null))
+    );
+    let join = format!("outpost leaf join {} --name site-7 ", other.address());
+    assert!(moved["line"].as_str().is_some_and(|line| line.starts_with(&join)), "{moved}");
     let site = site.start().await;
     let mut door = client(&site, "door").await;
     links_to(&site, "cloud-2").await;

@@ -53,6 +53,23 @@ async fn the_pasted_line_makes_a_fresh_gateway_a_running_leaf_over_tcp() {
 }
 
 #[e2e]
+async fn a_join_command_is_valid_for_the_given_time() {
+    let fleet = Fleet::start().await;
+    for (number, (time, valid_s)) in [("5m", 300), ("2", 7_200), ("2d", 172_800)].iter().enumerate()
+    {
+        let added = format!("leaf add site{number} --json --valid {time}");
+        let added = api::run(fleet.hub.http(), &added).await;
+        let added: Value = serde_json::from_str(&added.stdout).expect(&added.stderr);
+        let ms = |value: &Value| value.as_u64().expect("a time");
+        let valid_ms = ms(&added["line_until_wall_ms"]) - ms(&added["leaf"]["added_wall_ms"]);
+        assert!((*valid_s..valid_s + 60).contains(&(valid_ms / 1_000)), "{time}: {added}");
+    }
+    refused(&fleet, "POST", "b", json!({ "valid_h": 1, "valid_s": 60 }), "not both").await;
+    refused(&fleet, "POST", "b", json!({ "valid_s": 0 }), "1 second to 168 hours").await;
+    fleet.hub.stop().await;
+}
+
+#[e2e]
 async fn a_wrong_leaf_is_refused_with_the_reason() {
     let fleet = Fleet::start_with(|hub| cluster(hub).leaves_max = 2).await;
     let line = fleet.add("site-7", json!({})).await;

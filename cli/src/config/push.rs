@@ -12,6 +12,7 @@ use outpost_api::config::{
 use outpost_node::config::Pushable;
 
 use crate::api::Api;
+use crate::duration::seconds;
 use crate::failure::Failure;
 use crate::output::{self, Paint};
 use crate::sites::{self, Selectors};
@@ -46,7 +47,7 @@ pub struct Push {
     #[arg(long)]
     force: bool,
     /// Longest wait for the answers of reachable nodes
-    #[arg(long, value_name = "SECONDS", default_value_t = 20)]
+    #[arg(long, value_name = "TIME", default_value = "20s", value_parser = seconds::<u32>)]
     wait: u32,
     #[command(flatten)]
     api: Api,

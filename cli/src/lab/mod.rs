@@ -23,6 +23,7 @@ use outpost_lab::folder::Folder;
 
 use super::failure::Failure;
 use super::output::{self, Paint};
+use crate::duration::Times;
 use progress::Progress;
 use story::Story;
 
@@ -57,8 +58,8 @@ struct Cut {
     /// Shadows; the first three are written while the link is cut
     #[arg(long, value_name = "COUNT", default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     things: u16,
-    /// Seconds for which the link stays cut, at least; 20 with --console
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, default_value_if("console", "true", "20"), value_parser = clap::value_parser!(u64).range(0..=3_600))]
+    /// Shortest time for which the link stays cut, such as 5 (seconds) or 5m; 20 with --console
+    #[arg(long, value_name = "TIME", default_value_t = 5, default_value_if("console", "true", "20"), value_parser = Times::new("s", "0s", "1h").in_s::<u64>())]
     seconds: u64,
     /// Kill the edge node with SIGKILL while the link is cut, and restart it
     #[arg(long)]

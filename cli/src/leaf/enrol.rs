@@ -9,6 +9,7 @@ use outpost_node::system::clock::utc;
 
 use super::share::{label, warn};
 use crate::api::Api;
+use crate::duration::{Times, validity};
 use crate::failure::Failure;
 use crate::output::{self, Paint};
 
@@ -28,8 +29,8 @@ pub(super) struct Enrol {
     /// Gateways that may use the line
     #[arg(long, value_name = "N", required_unless_present_any = ["list", "revoke"])]
     count: Option<u32>,
-    /// Hours until the line expires, at most 8784; left out: 720, which is 30 days
-    #[arg(long, value_name = "HOURS", conflicts_with_all = ["list", "revoke"])]
+    /// Time until the join command expires, at most 366d; a number alone counts hours; left out: 30d
+    #[arg(long, value_name = "TIME", value_parser = Times::new("h", "1s", "366d").in_s::<u32>(), conflicts_with_all = ["list", "revoke"])]
     valid: Option<u32>,
     /// The address in the line; left out: the asked node's cluster.advertise
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["list", "revoke"])]
@@ -67,8 +68,8 @@ impl Enrol {
             return if self.json { reply.print() } else { output::print(&text) };
         };
         let labels = self.label.into_iter().collect();
-        let new =
-            NewEnrolment { count, valid_h: self.valid, at: self.at, labels, alike: self.alike };
+        let (valid_h, valid_s) = validity(self.valid);
+        let new = NewEnrolment { count, valid_h, valid_s, at: self.at, labels, alike: self.alike };
         let reply = self.api.fetch(AddEnrolment::call().at(prefix).json(&new))?;
         let added = reply.read()?;
         warn(&added.warnings);

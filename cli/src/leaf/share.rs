@@ -17,6 +17,7 @@ use outpost_node::system::clock::utc;
 
 use crate::api::Api;
 use crate::call::Reply;
+use crate::duration::{Times, validity};
 use crate::failure::Failure;
 use crate::{input, output, sites};
 
@@ -150,8 +151,8 @@ struct LineOptions {
     /// The hub's address in the line; left out: its cluster.leaf_address or cluster.advertise
     #[arg(long, value_name = "HOST:PORT")]
     at: Option<String>,
-    /// Hours until the line expires, at most 168; left out: 24
-    #[arg(long, value_name = "HOURS", value_parser = clap::value_parser!(u32).range(1..=168))]
+    /// Time until the join command expires, at most 7d; a number alone counts hours; left out: 24h
+    #[arg(long, value_name = "TIME", value_parser = Times::new("h", "1s", "168h").in_s::<u32>())]
     valid: Option<u32>,
     /// Print JSON
     #[arg(long)]
@@ -221,7 +222,8 @@ impl Assign {
 impl Line {
     pub(super) fn run(self) -> Result<(), Failure> {
         let options = self.options;
-        let request = NewLine { at: options.at.clone(), valid_h: options.valid };
+        let (valid_h, valid_s) = validity(options.valid);
+        let request = NewLine { at: options.at.clone(), valid_h, valid_s };
         options.print(&options.api.fetch(NewLeafLine::call().at(&self.name).json(&request))?)
     }
 }
@@ -255,6 +257,7 @@ impl Change {
         let list = |given: Vec<String>| {
             (!given.is_empty()).then(|| given.into_iter().filter(|one| !one.is_empty()).collect())
         };
+        let (valid_h, valid_s) = validity(self.options.valid);
         let mut request = LeafChange {
             hub: self.hub,
             up: list(self.up),
@@ -262,7 +265,8 @@ impl Change {
             things: list(self.things),
             force: self.force,
             at: self.options.at.clone(),
-            valid_h: self.options.valid,
+            valid_h,
+            valid_s,
             ..LeafChange::default()
         };
         request.labels.extend(self.label.into_iter().map(|(key, value)| (key, Some(value))));

@@ -15,6 +15,7 @@ use outpost_hardware::{DeviceConfig, HardwareConfig, PortKind};
 use outpost_modbus::{Exception, Failure as UnitFailure, Outcome, Request, Table, raw};
 
 use crate::api::Api;
+use crate::duration::Times;
 use crate::failure::Failure;
 
 pub const PARITIES: [(&str, Parity); 3] =
@@ -46,8 +47,8 @@ pub struct Line {
     /// Send RTU frames over TCP, to a serial server
     #[arg(long)]
     rtu: bool,
-    /// Milliseconds that a unit has for its response [default: 1000; 200 in a scan for units]
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u32).range(10..=60_000))]
+    /// Time that a unit has for its response; a number alone counts milliseconds [default: 1000; 200 in a scan for units]
+    #[arg(long, value_name = "TIME", value_parser = Times::new("ms", "10ms", "1m").in_ms::<u32>())]
     pub timeout_ms: Option<u32>,
     /// Open the port without asking whether a node owns it
     #[arg(long)]

@@ -7,6 +7,7 @@ use clap::Args;
 
 use super::dial::{Dialer, Layers, Secure};
 use super::properties::Properties;
+use crate::duration::{Times, seconds};
 use crate::failure::Failure;
 
 /// Options of the connection.
@@ -63,14 +64,14 @@ pub struct Connection {
     /// Keep the session: no clean session (3.1.1), no clean start (5); needs -i
     #[arg(short = 'c', long, requires = "id")]
     pub disable_clean_session: bool,
-    /// Seconds between pings
-    #[arg(short = 'k', long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u16).range(5..))]
+    /// Time between pings, such as 60 (seconds) or 5m
+    #[arg(short = 'k', long, value_name = "TIME", default_value_t = 60, value_parser = Times::new("s", "5s", "65535s").in_s::<u16>())]
     pub keepalive: u16,
     /// mqttv5 (or 5), mqttv311 (or 311)
     #[arg(short = 'V', long, value_name = "VERSION", default_value = "mqttv5", value_parser = Version::parse)]
     pub protocol_version: Version,
-    /// Session expiry interval in seconds after disconnecting (MQTT 5); -1: never
-    #[arg(short = 'x', long, value_name = "SECONDS", allow_negative_numbers = true, value_parser = expiry_s)]
+    /// Session expiry interval (MQTT 5), such as 3600 (seconds) or 7d; -1: never
+    #[arg(short = 'x', long, value_name = "TIME", allow_negative_numbers = true, value_parser = expiry_s)]
     pub session_expiry_interval: Option<u32>,
     /// Unacknowledged QoS 1 and 2 messages at a time
     #[arg(short = 'M', long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
@@ -272,8 +273,8 @@ impl Connection {
     }
 }
 
-fn expiry_s(text: &str) -> Result<u32, std::num::ParseIntError> {
-    if matches!(text, "-1" | "∞") { Ok(u32::MAX) } else { text.parse() }
+fn expiry_s(text: &str) -> Result<u32, String> {
+    if matches!(text, "-1" | "∞") { Ok(u32::MAX) } else { seconds(text) }
 }
 
 /// The connection's address in a URL.

@@ -103,6 +103,9 @@ requests! {
         pub at: Option<String>,
         /// Hours for which the line is valid, at most 168. Default: 24.
         pub valid_h: Option<u32>,
+        /// The same time in seconds, in place of `valid_h`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub valid_s: Option<u32>,
     }
 
     pub struct DevicesToAssign {
@@ -115,6 +118,9 @@ requests! {
         pub count: u32,
         /// Hours for which the line is valid, at most 8,784. Default: 720.
         pub valid_h: Option<u32>,
+        /// The same time in seconds, in place of `valid_h`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub valid_s: Option<u32>,
         /// The `host:port` in the line. Default: the advertised address of the asked node.
         pub at: Option<String>,
         /// The labels of each new leaf.
@@ -130,6 +136,9 @@ requests! {
         pub at: Option<String>,
         /// Hours for which the line is valid, at most 168. Default: 24.
         pub valid_h: Option<u32>,
+        /// The same time in seconds, in place of `valid_h`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub valid_s: Option<u32>,
     }
 }
 

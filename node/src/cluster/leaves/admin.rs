@@ -16,6 +16,7 @@ use outpost_model::{NodeId, Share};
 
 use super::follow::Follower;
 use super::hubs::placement;
+use super::line::validity_s;
 use super::members::{Question, SUBJECT, Survey};
 use crate::cluster::peers::Peers;
 use crate::config::LiveConfig;
@@ -154,8 +155,8 @@ impl LeafAdmin {
         if waits {
             self.check_outboxes(&survey, name, None, true).await?;
         }
-        let mut changed =
-            self.make_line(&survey, &leaf, change.at.as_deref(), change.valid_h).await?;
+        let valid_s = validity_s(change.valid_h, change.valid_s)?;
+        let mut changed = self.make_line(&survey, &leaf, change.at.as_deref(), valid_s).await?;
         self.write(name, Some(&leaf).filter(|_| !waits), Some(&leaf).filter(|_| waits)).await?;
         changed.warnings.extend(self.hub_warnings(&survey, &leaf));
         self.complete(changed, &leaf)
@@ -178,12 +179,21 @@ impl LeafAdmin {
         let present_hub = present.as_ref().map(|present| present.hub.as_str());
         let (mut changed, mut waits) =
             (LeafChanged::default(), present_hub != Some(leaf.hub.as_str()));
-        let wants_line = change.at.is_some() || change.valid_h.is_some();
+        let valid_s = validity_s(change.valid_h, change.valid_s)?;
+        let wants_line = change.at.is_some() || valid_s.is_some();
         let can_move = present.as_deref().is_some_and(|it| self.can_move(it)) && !wants_line;
         if waits && change.hub.is_some() && can_move && self.is_standby(&leaf.hub) {
-            self.check_hub(&self.survey().await, &leaf)?;
+            let survey = self.survey().await;
+            self.check_hub(&survey, &leaf)?;
             if !change.force {
                 self.check_copies(name, present_hub.unwrap_or_default(), &leaf.hub).await?;
+            }
+            // The leaf moves without the join command, but a script may pass that command on to the gateway.
+            match self.make_line(&survey, &leaf, None, None).await {
+                Ok(with_line) => changed = with_line,
+                Err(why) => changed
+                    .warnings
+                    .push(format!("{name} moves, but there is no join command: {why}")),
             }
             waits = false;
         } else if waits && change.hub.is_some() {
@@ -192,11 +202,12 @@ impl LeafAdmin {
             if !change.force {
                 self.check_outboxes(&survey, name, present_hub, true).await?;
             }
-            changed = self.make_line(&survey, &leaf, change.at.as_deref(), change.valid_h).await?;
+            changed = self.make_line(&survey, &leaf, change.at.as_deref(), valid_s).await?;
             changed.warnings.extend(self.hub_warnings(&survey, &leaf));
             waits = !change.force;
-        } else if change.force || change.at.is_some() || change.valid_h.is_some() {
-            let text = "`force`, `at` and `valid_h` apply only together with another `hub`";
+        } else if change.force || wants_line {
+            let text =
+                "`force`, `at`, `valid_h` and `valid_s` apply only together with another `hub`";
             return Err(Refusal::Invalid(text.to_owned()));
         }
         let staying = present_hub.map(|hub| Leaf { hub: hub.to_owned(), ..leaf.clone() });

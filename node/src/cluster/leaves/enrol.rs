@@ -8,15 +8,15 @@ use outpost_membership::leaf::{LEAF_PREFIX, check_name};
 use outpost_security::digest;
 
 use super::admin::{LeafAdmin, Refusal, check_alike, invalid};
-use super::line::check_address;
+use super::line::{check_address, validity_s};
 use super::members::Question;
 use crate::leaves::Leaf;
 use crate::registry::Change;
 use crate::system::{clock, random};
 
 /// Hours for which the line is valid, unless the request names another time.
-const VALID_H: u32 = 30 * 24;
-const YEAR_H: u32 = 366 * 24;
+const VALID_H: u64 = 30 * 24;
+const YEAR_H: u64 = 366 * 24;
 /// As long as the part that a gateway chooses for its name.
 const SAMPLE: &str = "00000000";
 
@@ -33,10 +33,10 @@ impl LeafAdmin {
         self.check_node()?;
         check_name(prefix).map_err(invalid)?;
         check_address(new.at.as_deref())?;
-        let valid_h = new.valid_h.unwrap_or(VALID_H);
-        if new.count == 0 || !(1..=YEAR_H).contains(&valid_h) {
+        let valid_s = validity_s(new.valid_h, new.valid_s)?.unwrap_or(VALID_H * 3_600);
+        if new.count == 0 || !(1..=YEAR_H * 3_600).contains(&valid_s) {
             return Err(invalid(format!(
-                "an enrolment is for at least one gateway, and valid for 1 to {YEAR_H} hours"
+                "an enrolment is for at least one gateway, and valid for 1 second to {YEAR_H} hours"
             )));
         }
         let token = format!("{ENROL_TOKEN_PREFIX}{}", random::nonce());
@@ -44,7 +44,7 @@ impl LeafAdmin {
             prefix: prefix.to_owned(),
             digest: digest::sha256(&token),
             count: new.count,
-            until_wall_ms: clock::now().wall_ms + u64::from(valid_h) * 3_600_000,
+            until_wall_ms: clock::now().wall_ms + valid_s * 1_000,
             labels: new.labels.clone(),
             alike: new.alike,
         };

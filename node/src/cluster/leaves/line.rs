@@ -17,7 +17,15 @@ use crate::leaves::Leaf;
 use crate::system::clock;
 
 /// Hours for which a line is valid, unless the request names another time.
-const VALID_H: u32 = 24;
+const VALID_H: u64 = 24;
+
+/// The seconds that a request names in its field `valid_h` or `valid_s`.
+pub(super) fn validity_s(hours: Option<u32>, seconds: Option<u32>) -> Result<Option<u64>, Refusal> {
+    if hours.is_some() && seconds.is_some() {
+        return Err(Refusal::Invalid("give `valid_h` or `valid_s`, not both".to_owned()));
+    }
+    Ok(hours.map(|hours| u64::from(hours) * 3_600).or(seconds.map(u64::from)))
+}
 
 impl LeafAdmin {
     /// A new line for a leaf, such as for a gateway that replaces another one.
@@ -25,7 +33,9 @@ impl LeafAdmin {
         self.check_node()?;
         let leaf = self.latest(name).ok_or_else(|| Refusal::Unknown(name.to_owned()))?;
         let survey = self.survey().await;
-        let mut changed = self.make_line(&survey, &leaf, new.at.as_deref(), new.valid_h).await?;
+        let mut changed = self
+            .make_line(&survey, &leaf, new.at.as_deref(), validity_s(new.valid_h, new.valid_s)?)
+            .await?;
         if self.is_evicted(name) && self.site_ca(name).is_some() {
             changed.warnings.push(format!(
                 "the former gateway of {name} is evicted and has the key of the site's CA, so the spare makes a new CA; give the devices its ca.pem, or add --site-ca kept to the line if the key is safe"
@@ -93,12 +103,14 @@ impl LeafAdmin {
         survey: &Survey,
         leaf: &Leaf,
         at: Option<&str>,
-        valid_h: Option<u32>,
+        valid_s: Option<u64>,
     ) -> Result<LeafChanged, Refusal> {
         let (name, hub) = (&leaf.name, &leaf.hub);
-        let valid_s = u64::from(valid_h.unwrap_or(VALID_H)) * 3_600;
+        let valid_s = valid_s.unwrap_or(VALID_H * 3_600);
         if !(1..=TOKEN_VALID_MAX.as_secs()).contains(&valid_s) {
-            return Err(Refusal::Invalid("a line is valid for 1 to 168 hours".to_owned()));
+            return Err(Refusal::Invalid(
+                "a join command is valid for 1 second to 168 hours".to_owned(),
+            ));
         }
         check_address(at)?;
         let silent = || Refusal::Unavailable(format!("hub {hub} does not answer"));
