@@ -47,6 +47,30 @@ fn a_third_node_that_is_cut_off_serves_a_filter_that_is_repeated_after_a_clean_s
 }
 
 #[test]
+fn a_client_that_returns_to_the_node_before_its_clean_start_gets_the_messages_kept_for_that_node() {
+    let (mut world, client) = cluster_with_client(3, "t", 2);
+    world.subscribe(client, "old", 2);
+    world.cut(client);
+    world.take_down(2);
+    let client = world.connect_to(1, Connect { clean_start: true, ..v5("c") });
+    world.subscribe(client, "t", 2);
+    rest(&mut world);
+    // Node 2 does not know that node 1 has the filter, and keeps these two for node 0 alone.
+    publish_at(&mut world, 2, "t", (1, 2));
+    world.relink(2, &[1]);
+    publish_at(&mut world, 2, "t", (3, 3));
+    publish_at(&mut world, 2, "old", (91, 91));
+    assert_eq!(read(&mut world, client), ["3"]);
+    world.cut(client);
+
+    let (client, _) = resume(&mut world, 0, "c");
+    world.relink(2, &[0]);
+    rest(&mut world);
+    publish_at(&mut world, 1, "old", (92, 92));
+    assert_eq!(read(&mut world, client), numbers(1, 2));
+}
+
+#[test]
 fn a_clean_start_in_a_cut_does_not_bring_a_removed_filter_back() {
     for clean_starts in [1, 2] {
         let (mut world, client) = cluster_with_client(2, "t", 2);

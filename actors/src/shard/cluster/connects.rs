@@ -181,8 +181,11 @@ impl ClusterConnects<'_> {
 
     /// Returns a session of this node, or ends it because its client has made a clean start at another node since.
     pub(super) fn unless_outdated(self, mut session: Option<SessionId>) -> Option<SessionId> {
-        if let Some(outdated) = session.take_if(|it| self.0.arrivals().is_outdated(*it)) {
-            self.0.end_session(outdated);
+        let shard = self.0;
+        let is_over =
+            |it: &mut _| shard.arrivals().is_outdated(*it) && !shard.keep_forwarding_filters(*it);
+        if let Some(outdated) = session.take_if(is_over) {
+            shard.end_session(outdated);
         }
         session
     }

@@ -264,6 +264,21 @@ impl Shard {
         }
     }
 
+    /// A discarded copy whose queue has left only forwards for the new session, and other nodes may have messages for this node alone.
+    /// Reduces such a copy to the filters of the new session. Returns whether any is left, so that the copy can hold the place.
+    pub(crate) fn keep_forwarding_filters(&mut self, session: SessionId) -> bool {
+        if !self.takeover.has_left(session) {
+            return false;
+        }
+        let filters = self.sessions[session].subscriptions.iter().map(|(filter, _)| filter.clone());
+        for filter in filters.collect::<Vec<_>>() {
+            if !self.entry_of(session, &filter).is_some_and(|it| it.is_live()) {
+                self.remove_subscription(session, &filter);
+            }
+        }
+        self.sessions[session].subscriptions.len() > 0
+    }
+
     /// Each copy of a session follows a removal. Only the owner writes entries.
     fn sync_subscription(&mut self, session: SessionId, filter: &str) {
         let known = self.entry_of(session, filter);

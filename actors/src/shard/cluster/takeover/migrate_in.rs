@@ -51,7 +51,7 @@ impl Takeover {
     }
 
     /// Whether all of a session was sent to another node.
-    pub(super) fn has_left(&self, session: SessionId) -> bool {
+    pub(crate) fn has_left(&self, session: SessionId) -> bool {
         matches!(
             self.migrations.all.get(&session),
             Some(MigrationState::Leaving(Leaving { phase, .. })) if phase.has_sent_all()
