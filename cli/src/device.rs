@@ -32,7 +32,7 @@ pub struct Device {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Add a device, and print its key in lines to paste on the device
+    /// Add a device, and print its key in commands to paste on the device
     #[command(after_help = "Example:\n  outpost device add lamp-1")]
     Add(Add),
     /// List the devices

@@ -175,7 +175,7 @@ fn configuration(installation: &Installation) -> Vec<Finding> {
     };
     let mut findings = installation.issues_of("config");
     if let Err(why) = crate::device::check_file(&installation.config) {
-        findings.push(Finding::error("config", why.to_string(), "mend that line"));
+        findings.push(Finding::error("config", why.to_string(), "correct that line"));
     }
     or_ok(findings, "config", state)
 }

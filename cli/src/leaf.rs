@@ -18,7 +18,7 @@ pub(crate) use share::describe;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   outpost leaf init --advertise 203.0.113.7:17447    at the cloud node, once
-  outpost leaf add site-7                            prints a line to paste at the site")]
+  outpost leaf add site-7                            prints the join command for the site")]
 pub struct Leaf {
     #[command(subcommand)]
     verb: Verb,

@@ -68,7 +68,7 @@ impl Restore {
             outpost_backup::read(&mut file, &mut unpacking).map_err(|why| unchanged(&why))?;
         let staged = unpacking.finish().map_err(|why| unchanged(&why))?;
         let report = self.commit(&manifest, staged).map_err(|why| {
-            Failure::new(format!("the restore is incomplete: {why}; mend that, and run it again before you start the node"))
+            Failure::new(format!("the restore is incomplete: {why}; correct that, and run it again before you start the node"))
         })?;
         output::print(&format!("restored {}\n{report}", summary(&manifest, &contents)))
     }

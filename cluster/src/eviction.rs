@@ -40,7 +40,7 @@ const EVICTED_HERE: &str = "this node is evicted from the cluster; it serves its
 
 /// The same at a leaf.
 const LEAF_EVICTED_HERE: &str = "this leaf is evicted or was replaced by another gateway; it serves its own devices \
-                                 and needs a new line to link again (outpost leaf line)";
+                                 and needs a new join command to link again (outpost leaf line)";
 
 /// The evictions in force. Links share one snapshot.
 pub(crate) type InForce = watch::Sender<Arc<Evictions>>;

@@ -161,7 +161,7 @@ fn own_identity(config: &ClusterConfig, cert: &CertificateDer<'_>) -> Result<Ide
 fn remedy(config: &ClusterConfig) -> String {
     if config.hub.is_some() {
         return format!(
-            "paste the line that `outpost leaf line {}` prints at the hub",
+            "run the join command that `outpost leaf line {}` prints at the hub",
             config.name
         );
     }

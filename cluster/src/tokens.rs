@@ -40,10 +40,12 @@ pub enum TokenError {
     /// Unknown, used or expired; the text does not distinguish these.
     #[error("the token is not valid")]
     Invalid,
-    #[error("the line was used already; `outpost leaf line {0}` at the hub prints a new one")]
+    #[error(
+        "the join command was used already; `outpost leaf line {0}` at the hub prints a new one"
+    )]
     UsedLine(String),
     #[error(
-        "the line has expired, was replaced, or is not for this leaf; `outpost leaf line {0}` at the hub prints a new one"
+        "the join command has expired, was replaced, or is not for this leaf; `outpost leaf line {0}` at the hub prints a new one"
     )]
     InvalidLine(String),
     #[error("the token was made for another name")]

@@ -85,7 +85,7 @@ function controls({ name, state, release }, releases) {
     state === "running" && button("Pause rollout", send("pause")),
     state === "paused" && button("Resume rollout", send("resume")),
     state === "stopped" && dangerButton("Resume rollout", accept, send("resume")),
-    isOpen && dangerButton("Cancel rollout", `End ${name} for good?`, send("cancel")),
+    isOpen && dangerButton("Cancel rollout", `End ${name} permanently?`, send("cancel")),
   );
   return [buttons, release && undoForm(name, release, releases)];
 }

@@ -64,7 +64,7 @@ function deadLetters({ name, dead_letters: count }, letters) {
     return `Sending ${counted(retrying, "message")} again.`;
   };
   const drop = (text, id, what) =>
-    dangerButton(text, `Delete ${what} of ${name} for good?`, () =>
+    dangerButton(text, `Delete ${what} of ${name} permanently?`, () =>
       remove(path(name, "dead"), { id }),
     );
   const table = ui.table("dead letters", letters, {

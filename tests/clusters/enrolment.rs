@@ -36,7 +36,7 @@ async fn one_line_enrols_new_names_up_to_its_count_until_any_member_revokes_it()
     refused(&made.stdout, "shop-1", "is or was in use").await;
     refused(&made.stdout, "shop-old", "is or was in use").await;
     refused(&made.stdout, "shop-1-a", "overlaps").await;
-    refused(&made.stdout.replace("opl-many-", "opl-many-0"), "shop-2", "is not whole").await;
+    refused(&made.stdout.replace("opl-many-", "opl-many-0"), "shop-2", "is incomplete").await;
     assert_eq!(http::ask(member.http(), "DELETE", "/api/v1/leaves/shop-1", "").await.0, 200);
     refused(&made.stdout, "shop-1", "is or was in use").await;
     paste(&made.stdout, "shop-2").await.expect("no refusal has counted");
@@ -169,7 +169,9 @@ async fn a_gateway_that_is_another_leaf_says_how_it_becomes_the_spare() {
     assert_eq!(paste("leaf add shop-1").await.code, Some(0));
     let refused = paste("leaf add site-7").await;
     assert_eq!(refused.code, Some(1), "{refused:?}");
-    for part in ["is the leaf shop-1, and the line is for site-7", "`outpost leaf rm shop-1`"] {
+    for part in
+        ["is the leaf shop-1, and the join command is for site-7", "`outpost leaf rm shop-1`"]
+    {
         assert!(refused.stderr.contains(part), "{refused:?}");
     }
     fs::rename(&folder, fleet.path("moved-away")).expect("moved");

@@ -105,7 +105,7 @@ async fn a_wrong_leaf_is_refused_with_the_reason() {
     }
     fleet.paste(&line, "gateway").await.expect("a refusal does not use up the line");
     let why = fleet.paste(&line, "second").await.expect_err("it is used").to_string();
-    assert!(why.contains("the line was used already"), "{why}");
+    assert!(why.contains("the join command was used already"), "{why}");
     assert_eq!(fleet.hub.status().await["evicted"], json!([]), "a first joining revokes nothing");
     other.stop().await;
     fleet.hub.stop().await;

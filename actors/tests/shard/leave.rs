@@ -256,7 +256,9 @@ fn a_full_heir_keeps_room_for_its_devices_and_the_next_node_takes_over() {
     }
     leave(&mut world, 0, Leave { heirs: vec![NodeId(2)], force: false });
     assert_eq!(run(&mut world, 5), DrainPhase::Moving);
-    assert!(waits(&world).contains("11 persistent sessions") && waits(&world).contains("an heir"));
+    assert!(
+        waits(&world).contains("11 persistent sessions") && waits(&world).contains("a successor")
+    );
     world.connect_to(1, v5("its-own"));
     leave(&mut world, 0, Leave::default());
     assert_eq!(run(&mut world, 5), DrainPhase::Left);

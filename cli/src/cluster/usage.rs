@@ -17,7 +17,7 @@ pub(super) fn table(members: &[Member]) -> String {
     if shown.is_empty() {
         return String::new();
     }
-    let mut out = "\nMB on the line, both ways, by day (UTC)\n".to_owned();
+    let mut out = "\nMB on the network, both ways, by day (UTC)\n".to_owned();
     let date = |ms: &u64| utc(*ms).chars().take_while(|c| *c != ' ').collect();
     out += &row("LINK TO", "OVER", shown.iter().map(date));
     for member in members.iter().filter(|member| days(member).next().is_some()) {
@@ -60,7 +60,7 @@ mod tests {
             json!({ "name": "relayed", "transport": null, "wire": { "days": [] } }),
         ];
         let expected = "
-MB on the line, both ways, by day (UTC)
+MB on the network, both ways, by day (UTC)
 LINK TO              OVER  1970-01-03  1970-01-02
 away                 –              –       0.251
 cloud                TLS        0.501       0.251

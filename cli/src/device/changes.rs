@@ -73,7 +73,9 @@ impl Target {
         }
         if let Some(leaf) = found.and_then(|device| device.leaf) {
             if let Some(short) = name.strip_prefix(&format!("{leaf}:")) {
-                warn(&format!("if {leaf} is an alike site, the device calls itself {short} there"));
+                warn(&format!(
+                    "if {leaf} was added with --alike, the device logs in there as {short}"
+                ));
             }
             warn(&format!(
                 "{name} is in the share of the leaf {leaf}; to connect it there, use the address and the ca.pem of that gateway, and a topic that `outpost leaf show {leaf}` lists as up"

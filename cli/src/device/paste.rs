@@ -19,7 +19,7 @@ const PASTED_CA: &str = "outpost-ca.pem";
 
 #[derive(Debug, Args)]
 pub(super) struct Paste {
-    /// The host in the printed lines; left out: the first one of the server certificate
+    /// The host in the printed commands; left out: the first one of the server certificate
     #[arg(long, value_name = "HOST")]
     host: Option<String>,
     /// Print the device and its key as JSON

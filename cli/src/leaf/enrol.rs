@@ -1,4 +1,4 @@
-//! `outpost leaf enrol`: one line for many gateways.
+//! `outpost leaf enrol`: one join command for many gateways.
 
 use clap::Args;
 use outpost_api::Route;
@@ -13,10 +13,10 @@ use crate::duration::{Times, validity};
 use crate::failure::Failure;
 use crate::output::{self, Paint};
 
-/// Print one line with which many gateways add themselves as leaves, such as for an image
+/// Print one join command with which many gateways add themselves as leaves, such as for an image
 ///
-/// Each gateway gets a new name that begins with PREFIX and a hyphen, and the default share of that name. An earlier line for
-/// this prefix is no longer valid.
+/// Each gateway gets a new name that begins with PREFIX and a hyphen, and the default share of that name. An earlier join
+/// command for this prefix is no longer valid.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   outpost leaf enrol shop --count 200 --label kind=shop --at cloud.example.org:17447
@@ -26,13 +26,13 @@ pub(super) struct Enrol {
     /// The beginning of the names: a-z, 0-9 and -
     #[arg(required_unless_present = "list")]
     prefix: Option<String>,
-    /// Gateways that may use the line
+    /// Gateways that may use the join command
     #[arg(long, value_name = "N", required_unless_present_any = ["list", "revoke"])]
     count: Option<u32>,
     /// Time until the join command expires, at most 366d; a number alone counts hours; left out: 30d
     #[arg(long, value_name = "TIME", value_parser = Times::new("h", "1s", "366d").in_s::<u32>(), conflicts_with_all = ["list", "revoke"])]
     valid: Option<u32>,
-    /// The address in the line; left out: the asked node's cluster.advertise
+    /// The address in the join command; left out: the asked node's cluster.advertise
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["list", "revoke"])]
     at: Option<String>,
     /// A label of each new leaf; may be repeated
@@ -44,7 +44,7 @@ pub(super) struct Enrol {
     /// List the enrolments
     #[arg(long, conflicts_with_all = ["prefix", "count", "revoke"])]
     list: bool,
-    /// End the line; the leaves that have used it stay
+    /// Revoke the join command; the leaves that have used it stay
     #[arg(long, conflicts_with = "count")]
     revoke: bool,
     /// Print JSON
@@ -64,7 +64,8 @@ impl Enrol {
         let Some(count) = self.count else {
             let reply = self.api.fetch(RevokeEnrolment::call().at(prefix))?;
             let used = reply.read()?.used;
-            let text = format!("the line for {prefix} is revoked; {used} gateways have used it\n");
+            let text =
+                format!("the join command for {prefix} is revoked; {used} gateways have used it\n");
             return if self.json { reply.print() } else { output::print(&text) };
         };
         let labels = self.label.into_iter().collect();
@@ -78,7 +79,7 @@ impl Enrol {
         }
         let until = utc(added.enrolment.until_wall_ms);
         eprintln!(
-            "Run this line at each gateway, as root. It works {count} times, until {until}.\n"
+            "Run this join command at each gateway, as root. It works {count} times, until {until}.\n"
         );
         output::print(&format!("{}\n", added.line))
     }

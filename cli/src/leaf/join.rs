@@ -1,9 +1,9 @@
-//! `outpost leaf join`: the line that makes a gateway a leaf.
+//! `outpost leaf join`: the join command, which makes a gateway a leaf.
 //!
 //! ```text
 //!  checks of this machine ─▶ certificate and share from the hub ─▶ `outpost init`, if needed ─▶ conf.d/leaf.toml ─▶ start
 //! ```
-//! The checks come first, because the line works only once.
+//! The checks come first, because a join command works only once.
 
 use std::fmt::Write as _;
 use std::os::unix::process::CommandExt as _;
@@ -46,15 +46,15 @@ pub(super) struct Join {
     /// Name of the leaf
     #[arg(long = "name", value_name = "NAME", required_unless_present = "prefix")]
     given_name: Option<String>,
-    /// In the line of `outpost leaf enrol`: the beginning of the name; without --name, the rest is random
+    /// The beginning of the name, in a join command from `outpost leaf enrol`; without --name, the rest is random
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
-    /// In the line of an alike site, so that release 0.1 refuses the line; the hub decides whether the site is alike
+    /// Marks the join command of a leaf that was added with --alike, so that release 0.1 refuses the command; has no other effect
     #[arg(long = "alike")]
     _alike: bool,
     #[arg(skip)]
     name: String,
-    /// The token of the line
+    /// The token that the hub has printed
     #[arg(long, value_name = "TOKEN", env = "OUTPOST_JOIN_TOKEN", hide_env_values = true)]
     token: String,
     /// The fingerprint of the cluster's CA
@@ -97,7 +97,7 @@ impl Join {
         // An image may have the files of `conf.d` already, such as the key for firmware.
         let is_fresh = !file.exists() || init::is_unused(&dir);
         let is_empty = std::fs::read_dir(&dir).map_or(true, |mut all| all.next().is_none());
-        self.check(&file, is_fresh).map_err(|why| why.and("the line was not used"))?;
+        self.check(&file, is_fresh).map_err(|why| why.and("the token was not used"))?;
         let offer = if is_fresh { self.site_ca.offer(&dir, &self.name, &self.host)? } else { None };
         let (joined, leaf) = self.fetch(&dir.join(FOLDER), offer.clone())?;
         if is_empty {
@@ -154,7 +154,7 @@ impl Join {
         write_drop_in(file, "00-leaf-firmware.toml", &text)
     }
 
-    /// An image may run the line of an enrolment at each boot.
+    /// An image may run the join command of an enrolment at each boot.
     fn enrolled_as(&self, file: &Path) -> Option<String> {
         let start = format!("{}-", self.prefix.as_ref()?);
         let present = config::load(Some(file.to_owned()), Vec::new()).ok()?;
@@ -168,7 +168,7 @@ impl Join {
         let is_packaged = Path::new(SYSTEM_FOLDER).exists() && !Path::new(CONFIG_FILE).exists();
         if self.dir.is_none() && !is_root && is_packaged {
             return Err(Failure::new(format!(
-                "the service in {SYSTEM_FOLDER} needs root; put sudo before the line, or add --dir FOLDER"
+                "the service in {SYSTEM_FOLDER} needs root; put sudo before the command, or add --dir FOLDER"
             )));
         }
         let usual = if is_root { SYSTEM_FOLDER } else { "." };
@@ -178,7 +178,7 @@ impl Join {
     fn check(&self, file: &Path, is_fresh: bool) -> Result<(), Failure> {
         if !is_node_name(&self.name) || !self.token.trim().starts_with(LEAF_TOKEN_PREFIX) {
             return Err(Failure::usage(
-                "this is not a whole line of `outpost leaf add`; copy it again",
+                "this is not a complete join command from `outpost leaf add`; copy it again",
             ));
         }
         let folder = file.with_file_name(FOLDER);
@@ -191,13 +191,13 @@ impl Join {
             let (name, shown) = (&present.node.name, file.display());
             match &present.cluster {
                 Some(_) if *name != self.name && present.hub().is_some() => Err(format!(
-                    "{shown} is the leaf {name}, and the line is for {}; to make this machine its spare, stop the node, move {} and {} away, run `outpost leaf rm {name}` at the hub, and paste the line again",
+                    "{shown} is the leaf {name}, and the join command is for {}; to make this machine its spare, stop the node, move {} and {} away, run `outpost leaf rm {name}` at the hub, and run the join command again",
                     self.name,
                     file.with_file_name("").display(),
                     present.node.data_dir.display()
                 )),
                 Some(_) if *name != self.name => Err(format!(
-                    "{shown} is {name} of a cluster, and the line is for {}; run `outpost leaf add {name}` at the hub, or use --dir",
+                    "{shown} is {name} of a cluster, and the join command is for {}; run `outpost leaf add {name}` at the hub, or use --dir",
                     self.name
                 )),
                 Some(cluster) if cluster.ca_key.is_some() => Err(format!(
@@ -242,7 +242,7 @@ impl Join {
             JoinError::Unreachable { .. } => format!("{error}; {}", self.proxy.advice()),
             // TLS alert 120: the node does not offer the protocol for leaves.
             JoinError::NotANode { why, .. } if why.contains("error 120") => {
-                format!("{at} runs a release without leaves; check the address in the line")
+                format!("{at} runs a release without leaves; check the address in the join command")
             }
             JoinError::NotANode { why, .. }
                 if why.contains("not valid yet") || why.contains("expired") =>
@@ -250,7 +250,7 @@ impl Join {
                 format!("{error}; check the clock of this machine")
             }
             JoinError::NotConfirmed(found) => format!(
-                "{at} has another CA than the line names ({found}); the token was not sent. Check the address, and copy the whole line"
+                "{at} has another CA than the join command names ({found}); the token was not sent. Check the address, and copy the whole command"
             ),
             JoinError::Refused(why) => format!("the hub refused: {why}"),
             _ => error.to_string(),

@@ -1,6 +1,6 @@
 //! `outpost leaf add|show|set|assign|line|rm`: the shares of leaves, through the API of a member.
 //!
-//! Standard output has only the line for the gateway, so that a script can pass it on.
+//! Standard output has only the join command for the gateway, so that a script can pass it on.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -21,9 +21,9 @@ use crate::duration::{Times, validity};
 use crate::failure::Failure;
 use crate::{input, output, sites};
 
-/// Add a leaf, and print the line that sets up its gateway
+/// Add a leaf, and print the join command that sets up its gateway
 ///
-/// A member with this name becomes a leaf when the line is pasted there.
+/// A member with this name becomes a leaf when it runs the join command.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   outpost leaf add site-7
@@ -40,7 +40,7 @@ pub(super) struct Add {
 
 /// Change the share, the labels or the hub of a leaf
 ///
-/// A given list replaces the present one. Another hub takes effect at once; only a leaf of release 0.1 needs a new line for that.
+/// A given list replaces the present one. Another hub takes effect at once; only a leaf of release 0.1 needs a new join command for that.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   outpost leaf set site-7 --down 'cmd/site-7/#' --down 'prices/#'
@@ -79,10 +79,10 @@ pub(super) struct Assign {
     api: Api,
 }
 
-/// Print a new line for a leaf, such as for a gateway that replaces a broken one
+/// Print a new join command for a leaf, such as for a gateway that replaces a broken one
 ///
-/// The present gateway stays linked until the line is pasted, and is then refused for good. Messages that wait at the hub
-/// go to the new gateway. An earlier line is no longer valid.
+/// The hub accepts the present gateway until the new gateway has run the join command, and never afterwards. Messages that
+/// wait at the hub go to the new gateway. An earlier join command is no longer valid.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  outpost leaf line site-7 --valid 72")]
 pub(super) struct Line {
@@ -145,10 +145,10 @@ struct Change {
     options: LineOptions,
 }
 
-// The options of each command that may print a line.
+// The options of each command that may print a join command.
 #[derive(Debug, Args)]
 struct LineOptions {
-    /// The hub's address in the line; left out: its cluster.leaf_address or cluster.advertise
+    /// The hub's address in the join command; left out: its cluster.leaf_address or cluster.advertise
     #[arg(long, value_name = "HOST:PORT")]
     at: Option<String>,
     /// Time until the join command expires, at most 7d; a number alone counts hours; left out: 24h
@@ -284,7 +284,7 @@ impl LineOptions {
             Some(line) => {
                 let until = utc(line_until_wall_ms.unwrap_or_default());
                 eprintln!(
-                    "{}\nPaste this line at the gateway, as root for the service. It works once, until {until}.\n",
+                    "{}\nRun this join command at the gateway, as root for the service. It works once, until {until}.\n",
                     table(&leaf)
                 );
                 output::print(&format!("{line}\n"))
@@ -304,7 +304,7 @@ fn table(leaf: &LeafInfo) -> String {
     let labels: Vec<_> = leaf.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let next = leaf.next_hub.as_ref().map(|hub| {
         let now = if leaf.is_member { "a member" } else { "at its present hub" };
-        format!("{now} until its line is pasted, then a leaf of {hub}")
+        format!("{now} until it runs its join command, then a leaf of {hub}")
     });
     let link = leaf.linked.map(|linked| if linked { "linked" } else { "not linked" }.to_owned());
     let outside = leaf.outside_share.filter(|count| *count > 0);

@@ -91,7 +91,7 @@ pub(crate) async fn admit(
         }
         None if is_leaf => welcome(context, peer, connection).await,
         None if context.sink.leaf(tls::node_id(peer)).is_some() => Err(Refused::from(format!(
-            "{name} is a leaf now; paste the line that `outpost leaf line {name}` prints at its hub"
+            "{name} is a leaf now; run the join command that `outpost leaf line {name}` prints at its hub"
         ))),
         None => Ok(Admitted { role: Role::Member, turn: None, claim: None }),
     };
@@ -242,7 +242,7 @@ fn own_leaf(context: &Context, peer: &Identity) -> Result<Arc<Leaf>, String> {
     match context.sink.leaf(tls::node_id(peer)).filter(|row| row.name == *name) {
         None => Err(format!("{me} has no leaf {name}; `outpost leaf add {name}` there adds it")),
         Some(row) if row.hub != *me => Err(format!(
-            "the hub of {name} is {}, not {me}; paste the line that `outpost leaf line {name}` prints",
+            "the hub of {name} is {}, not {me}; run the join command that `outpost leaf line {name}` prints",
             row.hub
         )),
         Some(row) => Ok(row),

@@ -16,7 +16,7 @@ export function loadClients() {
 export function welcome(clients) {
   const add = ui.card(
     "Connect your first device",
-    h("p", {}, "Give it a name, and paste one line. Its first number is plotted here at once."),
+    h("p", {}, "Give it a name, and paste one command. Its first number is plotted here at once."),
     hasRole("admin") ? ui.row(primaryButton("Add a device", addDevice)) : ui.needsRole("admin"),
   );
   const simulated = ui.card(

@@ -10,8 +10,8 @@ routes! {
         answer: LeafInfo,
         errors: [404],
     }
-    /// Add a leaf, and make the line that sets up its gateway.
-    /// A member with this name stays a member until the line is pasted there.
+    /// Add a leaf, and make the join command that sets up its gateway.
+    /// A member with this name stays a member until it runs the join command.
     AddLeaf = POST "/api/v1/leaves/{name}" for Admin {
         body: LeafChange,
         body_optional: true,
@@ -19,7 +19,7 @@ routes! {
         errors: [409],
     }
     /// Change the share, the labels or the hub of a leaf.
-    /// Another hub takes effect at once. Only a leaf of release 0.1 needs a new line for that.
+    /// Another hub takes effect at once. Only a leaf of release 0.1 needs a new join command for that.
     SetLeaf = PUT "/api/v1/leaves/{name}" for Admin {
         body: LeafChange,
         answer: LeafChanged,
@@ -31,8 +31,8 @@ routes! {
         answer: LeafRemoved,
         errors: [404, 409],
     }
-    /// Make a new line for a leaf.
-    /// The gateway that runs the line replaces the present gateway, whose certificates are revoked at that moment.
+    /// Make a new join command for a leaf.
+    /// The gateway that runs the join command replaces the present gateway, whose certificates are revoked at that moment.
     NewLeafLine = POST "/api/v1/leaves/{name}/line" for Admin {
         body: NewLine,
         body_optional: true,
@@ -56,15 +56,15 @@ routes! {
     ListEnrolments = GET "/api/v1/enrolments" for Viewer {
         answer: Enrolments,
     }
-    /// Make a line with which many gateways add themselves as leaves.
-    /// Their names begin with `name` and a hyphen. An earlier line for this name is no longer valid.
+    /// Make a join command with which many gateways add themselves as leaves.
+    /// Their names begin with `name` and a hyphen. An earlier join command for this name is no longer valid.
     AddEnrolment = POST "/api/v1/enrolments/{name}" for Admin {
         body: NewEnrolment,
         answer: EnrolmentAdded,
         errors: [409],
     }
-    /// Revoke the line of an enrolment.
-    /// The leaves that have used the line stay.
+    /// Revoke the join command of an enrolment.
+    /// The leaves that have used the join command stay.
     RevokeEnrolment = DELETE "/api/v1/enrolments/{name}" for Admin {
         answer: EnrolmentInfo,
         errors: [404],
@@ -99,9 +99,9 @@ requests! {
         /// Take effect at once, although members are away or messages wait. Those messages may be lost.
         #[serde(default)]
         pub force: bool,
-        /// The hub's `host:port` in the line. Default: its advertised address.
+        /// The hub's `host:port` in the join command. Default: its advertised address.
         pub at: Option<String>,
-        /// Hours for which the line is valid, at most 168. Default: 24.
+        /// Hours for which the join command is valid, at most 168. Default: 24.
         pub valid_h: Option<u32>,
         /// The same time in seconds, in place of `valid_h`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -114,14 +114,14 @@ requests! {
     }
 
     pub struct NewEnrolment {
-        /// Gateways that may use the line.
+        /// Gateways that may use the join command.
         pub count: u32,
-        /// Hours for which the line is valid, at most 8,784. Default: 720.
+        /// Hours for which the join command is valid, at most 8,784. Default: 720.
         pub valid_h: Option<u32>,
         /// The same time in seconds, in place of `valid_h`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub valid_s: Option<u32>,
-        /// The `host:port` in the line. Default: the advertised address of the asked node.
+        /// The `host:port` in the join command. Default: the advertised address of the asked node.
         pub at: Option<String>,
         /// The labels of each new leaf.
         #[serde(default)]
@@ -132,9 +132,9 @@ requests! {
     }
 
     pub struct NewLine {
-        /// The hub's `host:port` in the line. Default: its advertised address.
+        /// The hub's `host:port` in the join command. Default: its advertised address.
         pub at: Option<String>,
-        /// Hours for which the line is valid, at most 168. Default: 24.
+        /// Hours for which the join command is valid, at most 168. Default: 24.
         pub valid_h: Option<u32>,
         /// The same time in seconds, in place of `valid_h`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -157,9 +157,9 @@ answers! {
         /// The gateway puts `NAME/` before the topics of devices.
         #[serde(default)]
         pub alike: bool,
-        /// The node is a member until its line is pasted.
+        /// The node is a member until it runs its join command.
         pub is_member: bool,
-        /// The hub that the node gets when its line is pasted.
+        /// The hub that the node gets when it runs its join command.
         pub next_hub: Option<String>,
         /// Null unless the asked node is the hub.
         pub linked: Option<bool>,
@@ -176,7 +176,7 @@ answers! {
     }
 
     pub struct DeviceAssigned {
-        /// Its name from now on. The name changes when one of the two sites is an alike site.
+        /// Its name from now on. The name changes when one of the two sites was added with `alike`.
         pub device: String,
         /// Null for a device that was in no share.
         pub from: Option<String>,
@@ -190,7 +190,7 @@ answers! {
         /// The number of devices that each other site has given up.
         pub from: BTreeMap<String, usize>,
         pub to: String,
-        /// The new names by the former ones. A name changes when one of the two sites is an alike site.
+        /// The new names by the former ones. A name changes when one of the two sites was added with `alike`.
         pub renamed: BTreeMap<String, String>,
         pub warnings: Vec<String>,
     }
@@ -199,7 +199,7 @@ answers! {
         /// The names of its leaves begin with this and a hyphen.
         pub name: String,
         pub count: u32,
-        /// Gateways that have used the line.
+        /// Gateways that have used the join command.
         pub used: u32,
         pub until_wall_ms: u64,
         pub labels: BTreeMap<String, String>,

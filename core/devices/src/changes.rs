@@ -20,9 +20,7 @@ pub enum FleetError {
         "device {name:?} is `off` in the device file of {node}; run `outpost device enable` on that machine"
     )]
     OffInFile { name: String, node: String },
-    #[error(
-        "device {name:?} stands in the device file of {node}; change the roles in its line there"
-    )]
+    #[error("device {name:?} is in the device file of {node}; change the roles in its line there")]
     RolesInFile { name: String, node: String },
     #[error("the device file revokes the key of {0:?}; delete its line `#revoked:{1}` first")]
     RevokedInFile(String, KeyId),

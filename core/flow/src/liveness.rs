@@ -5,7 +5,7 @@
 
 /// Interval of samples, and of repeated pings.
 pub const SAMPLE_MS: u64 = 200;
-/// Silence that ends a link while an answer is due; more on lines with a long round trip. Lower: unstable lines flap;
+/// Silence that ends a link while an answer is due; more on links with a long round trip. Lower: unstable links flap;
 /// higher: a cut is noticed later.
 pub const SILENCE_MS_MAX: u64 = 2_400;
 /// Interval of pings on an idle link when neither end sets one. Many NATs drop a UDP flow after 30 s.

@@ -17,8 +17,8 @@ use outpost_model::{MessageId, NodeId};
 use crate::takeover::BACKLOG_WAIT_MS_MAX;
 use crate::topic_cursors::TopicId;
 
-/// Time that a message stays parked while no older message of its node arrives, milliseconds. Shorter: a slow disk or link
-/// changes the order; longer: a dead link that is not noticed yet delays messages as long.
+/// Time that a new message for a moving session waits while no older message of its node arrives. Shorter: a slow disk or
+/// link changes the order; longer: a dead link that is not noticed yet delays messages as long.
 pub const PARKED_MS_MAX: u64 = 4_000;
 
 /// The parked messages of one session.

@@ -12,8 +12,8 @@ use outpost_model::{MessageId, NodeId};
 
 use crate::topic_cursors::TopicId;
 
-/// Runs of one session. Fewer: a subscriber of many topics gets more messages twice after an outage; more: the runs may not
-/// fit the frame in which they move. `outpost_mqtt_receipts_refused_total`
+/// Ranges of message ids that one session remembers, to recognize duplicates. Fewer: a subscriber of many topics gets more
+/// messages twice after an outage; more: the ranges may not fit the frame in which they move. `outpost_mqtt_receipts_refused_total`
 pub const RECEIPT_RUNS_MAX: usize = 16_384;
 
 /// The widest gap between two numbers of a run. Each start of a node skips up to 2^40 numbers, and the node may use the

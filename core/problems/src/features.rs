@@ -8,7 +8,7 @@ use crate::{Level, ListedProblem, problem, shortened};
 pub fn rules(all: &[RuleStatus]) -> Vec<ListedProblem> {
     let without_node = all.iter().filter(|rule| !rule.absent_nodes.is_empty()).map(|rule| {
         let cause = format!("its node {} is not reachable", rule.absent_nodes.join(", "));
-        let remedy = "if the node is gone for good: outpost rule set NAME --on NODE";
+        let remedy = "if the node is permanently gone: outpost rule set NAME --on NODE";
         problem(Level::Notice, "rules", format!("rule {}", rule.name), cause, remedy)
     });
     let mut found =

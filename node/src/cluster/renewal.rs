@@ -70,7 +70,7 @@ fn explained(failure: &Failure) -> String {
             "; if no node has the key, set cluster.ca_key on one node"
         }
         Failure::Refused(why) if why.is_final() => {
-            "; this node has to join again, with a new token or a new line of `outpost leaf line`"
+            "; this node has to join again, with a new token or a new join command from `outpost leaf line`"
         }
         _ => "",
     };

@@ -63,7 +63,7 @@ section! {
         /// Leaves that this node accepts as their hub; 0: none. Higher: more memory, and a longer return of the fleet
         /// after an outage. Metrics: `outpost_cluster_leaves`, `outpost_cluster_leaves_refused_total`.
         pub leaves_max: usize = 2_000, if Range(0, 10_000);
-        /// Leaves that compare their share with this hub at once, after their link has come up. Others wait in line.
+        /// Leaves that compare their share with this hub at once, after their link has come up. Others wait.
         /// Lower: a fleet returns more slowly; higher: its return delays this node's clients. Metric:
         /// `outpost_cluster_leaves_waiting`.
         pub leaf_syncs_max: usize = 32, if Range(1, 1_024);
@@ -96,7 +96,7 @@ section! {
         /// Links detect moderate random loss by themselves. Set this for heavier loss: the speed then follows only the
         /// arrival of packets (BBR instead of CUBIC). On a shared link such traffic takes more than its share.
         pub lossy_links: bool = false;
-        /// Forwards the traffic of nodes that have no link to each other. Turn it off at a site with a metered line and
+        /// Forwards the traffic of nodes that have no link to each other. Turn it off at a site with a metered link and
         /// several links; the site still uses other nodes as relays.
         pub relay: bool = true;
         /// Bytes of other nodes that wait in memory for one lane of one link. Beyond this the busiest origin has to send

@@ -100,7 +100,7 @@ answers! {
         pub version: Option<String>,
         /// `pending`, or `rejected: ` with the reason. Null while the site follows all its pushes.
         pub settings: Option<String>,
-        /// Bytes on the line in both directions, since midnight UTC.
+        /// Bytes on the network in both directions, since midnight UTC.
         pub bytes_today: Option<u64>,
         pub bytes_yesterday: Option<u64>,
         /// Things that the site has sent outside its share, since the hub's start.

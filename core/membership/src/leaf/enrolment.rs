@@ -29,12 +29,12 @@ pub struct Enrolment {
 /// Why a gateway with the right token is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EnrolError {
-    #[error("the line is for names that begin with {0}-")]
+    #[error("the join command is for names that begin with {0}-")]
     OtherName(String),
-    #[error("the line has expired; `outpost leaf enrol {0}` at the hub prints a new one")]
+    #[error("the join command has expired; `outpost leaf enrol {0}` at the hub prints a new one")]
     Expired(String),
     #[error(
-        "the line has reached its --count of {1}; `outpost leaf enrol {0}` at the hub prints a new one"
+        "the join command has reached its --count of {1}; `outpost leaf enrol {0}` at the hub prints a new one"
     )]
     UsedUp(String, u32),
 }

@@ -41,7 +41,7 @@ pub enum FileError {
     Revocation(usize),
     #[error("line {0}: {1}")]
     Field(usize, DeviceError),
-    #[error("line {line}: device {name:?} stands in line {first} already; remove one of them")]
+    #[error("line {line}: device {name:?} is already in line {first}; remove one of them")]
     Duplicate { line: usize, first: usize, name: String },
 }
 

@@ -148,7 +148,7 @@ pub(in crate::auth) struct Notices([(u64, u64); 2]);
 impl Notices {
     fn log(&mut self, counts: [u64; 2]) {
         let lines = [
-            "questions to the login service have failed in its waiting line (security.login_service.calls_max, SERVICE_WAITING_MAX); their clients have to try again",
+            "questions to the login service have failed in its queue (security.login_service.calls_max, SERVICE_WAITING_MAX); their clients have to try again",
             "OFFLINE_BYTES_MAX is reached: the oldest offline entries of the login service are removed",
         ];
         let now_ms = clock::now().mono_ms;

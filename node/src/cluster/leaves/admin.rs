@@ -140,7 +140,7 @@ impl LeafAdmin {
         let _deciding = self.deciding.lock().await;
         if self.leaves.get(name).is_some() {
             return Err(Refusal::Conflict(format!(
-                "{name} is a leaf already; `outpost leaf set {name}` changes it, and `outpost leaf line {name}` prints a new line"
+                "{name} is a leaf already; `outpost leaf set {name}` changes it, and `outpost leaf line {name}` prints a new join command"
             )));
         }
         let (leaf, survey) = (self.new_leaf(name, change)?, self.survey().await);
@@ -165,7 +165,8 @@ impl LeafAdmin {
     pub async fn set(&self, name: &str, change: &LeafChange) -> Result<LeafChanged, Refusal> {
         self.check_node()?;
         if change.alike {
-            let text = "`alike` applies only to a new leaf, because its line sets up the gateway";
+            let text =
+                "`alike` applies only to a new leaf, because its join command sets up the gateway";
             return Err(Refusal::Invalid(text.to_owned()));
         }
         let _deciding = self.deciding.lock().await;
@@ -442,7 +443,7 @@ impl LeafAdmin {
 pub(super) fn check_alike(survey: &Survey, leaf: &Leaf) -> Result<(), Refusal> {
     let older = survey.of_release_0_1().join(", ");
     if leaf.alike && !older.is_empty() {
-        let text = format!("release 0.1 does not know alike sites; first upgrade {older}");
+        let text = format!("release 0.1 does not support --alike; first upgrade {older}");
         return Err(Refusal::Conflict(text));
     }
     Ok(())

@@ -121,7 +121,7 @@ impl LeafAdmin {
                 ..Leaf::clone(&leaf)
             };
             if self.next(&site).is_some() {
-                let text = format!("{site} waits for its line; paste that line first");
+                let text = format!("{site} has not run its join command; run that command first");
                 return Err(Refusal::Conflict(text));
             }
             if let Some(why) = others.iter().find_map(|other| leaf.conflict(other)) {

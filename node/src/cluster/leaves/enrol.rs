@@ -136,7 +136,7 @@ impl LeafAdmin {
     fn enrolment_with(&self, token: &str) -> Result<Enrolment, Refusal> {
         let mut all = self.all_enrolments().into_iter();
         all.find(|one| digest::matches(&one.digest, token.trim())).ok_or_else(|| {
-            invalid("the line was revoked or replaced, or is not whole; `outpost leaf enrol` at the hub prints a new one")
+            invalid("the join command was revoked or replaced, or is incomplete; `outpost leaf enrol` at the hub prints a new one")
         })
     }
 

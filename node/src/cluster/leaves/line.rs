@@ -1,4 +1,4 @@
-//! The line of a leaf: the command that is printed at the hub, and the hub's decision when a gateway runs it.
+//! The join command of a leaf (a "line" in the code), which is printed at the hub, and the hub's decision when a gateway runs it.
 
 use std::fmt::Write as _;
 
@@ -38,11 +38,11 @@ impl LeafAdmin {
             .await?;
         if self.is_evicted(name) && self.site_ca(name).is_some() {
             changed.warnings.push(format!(
-                "the former gateway of {name} is evicted and has the key of the site's CA, so the spare makes a new CA; give the devices its ca.pem, or add --site-ca kept to the line if the key is safe"
+                "the former gateway of {name} is evicted and has the key of the site's CA, so the spare makes a new CA; give the devices its ca.pem, or add --site-ca kept to the join command if the key is safe"
             ));
         } else if self.has_linked(&leaf) && self.site_ca(name).is_none() {
             changed.warnings.push(format!(
-                "the members keep no CA of {name}, so its devices trust a new gateway only if you copy ca.pem and ca.key there before you paste the line"
+                "the members keep no CA of {name}, so its devices trust a new gateway only if you copy ca.pem and ca.key there before you run the join command"
             ));
         }
         self.complete(changed, &leaf)
@@ -84,7 +84,7 @@ impl LeafAdmin {
         self.registry.replace(vec![row]).await.map_err(|why| {
             let me = self.leaves.node_name();
             Refusal::Unavailable(format!(
-                "{me} cannot store the CA of {name}: {why}; paste the line again"
+                "{me} cannot store the CA of {name}: {why}; run the join command again"
             ))
         })
     }
@@ -184,14 +184,14 @@ impl LeafAdmin {
             Refusal::Invalid(format!("{me} has no leaf {name}; it was removed, or is not here yet"))
         })?;
         if let Some(why) = needs_upgrade(&row).filter(|_| !request.reads_large_share) {
-            return Err(Refusal::Conflict(format!("{why}, and paste this line again")));
+            return Err(Refusal::Conflict(format!("{why}, and run this join command again")));
         }
         let waits = present.as_deref() != Some(&row);
         // The gateway may have come through a load balancer, or after its hub has changed.
         let adopts = row.hub != me && !waits && self.is_standby(me);
         if row.hub != me && !adopts {
             return Err(Refusal::Invalid(format!(
-                "the hub of {name} is {}, and this is {me}; check the address in the line",
+                "the hub of {name} is {}, and this is {me}; check the address in the join command",
                 row.hub
             )));
         }

@@ -228,7 +228,7 @@ impl Unfinished<'_> {
         let absent = self.awaited_peers().filter(|(_, peer)| !peer.is_up());
         waits.extend(absent.map(|(id, _)| {
             let name = self.peers.name(id);
-            let remedy = format!("if it is gone for good: outpost cluster forget {name}");
+            let remedy = format!("if it is permanently gone: outpost cluster forget {name}");
             Wait::reason("member", format!("node {name}, which is away ({remedy})"))
         }));
         waits
@@ -269,7 +269,7 @@ impl Unfinished<'_> {
             self.cluster_state.answer_of(heir, self.config).is_some_and(|answer| answer.has_room)
         };
         if !leaving.heir.is_some_and(|heir| waits.is_empty() || has_room(heir)) {
-            let text = "an heir: a linked member that stays and has room \
+            let text = "a successor: a linked member that stays and has room \
                         (limits.sessions_max, limits.directory_max)";
             waits.push(Wait::reason("heir", text));
         }

@@ -23,7 +23,7 @@ use crate::shard::{
     ClusterState, LogLevel, Peers, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
 };
 
-/// Bytes of the parked messages of all sessions. Lower: busy sessions lose their order in a move; higher: memory.
+/// Bytes of the new messages that wait for older ones while sessions move. Lower: busy sessions lose their order in a move; higher: memory.
 /// `outpost_mqtt_moves_unordered_total`
 pub const PARKED_BYTES_MAX: usize = 16 << 20;
 

@@ -29,7 +29,7 @@ use crate::shard::{
 /// newer ones more often; longer: clients that wait only five seconds give up and try again.
 pub const TAKEOVER_WAIT_MS_MAX: u64 = 4_000;
 
-/// The part of that time in which a CONNECT waits for the move before it, for the links of a restarted node, or for the claims on a new link.
+/// The part of that time in which a CONNECT waits for the move before it, for the links of a restarted node, or for the session directory on a new link.
 /// Shorter: more clients miss their sessions after a restart; longer: a node that starts without links serves them later.
 pub const DEFERRED_MS_MAX: u64 = 2_500;
 

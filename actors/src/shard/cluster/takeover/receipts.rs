@@ -23,8 +23,8 @@ use crate::shard::{
     ShardJournal, Takeover,
 };
 
-/// Runs of all sessions together. Fewer: more messages come twice after an outage; more: about 150 bytes of memory each.
-/// `outpost_mqtt_receipts_refused_total`
+/// Ranges of message ids that all sessions together remember, to recognize duplicates. Fewer: more messages come twice after
+/// an outage; more: about 150 bytes of memory each. `outpost_mqtt_receipts_refused_total`
 pub const NODE_RECEIPT_RUNS_MAX: usize = 500_000;
 
 /// Before the session number in `Space::Meta`. The key of a run goes on with node, topic and first number.

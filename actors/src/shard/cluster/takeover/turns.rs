@@ -12,8 +12,9 @@ use outpost_model::{Hlc, NodeId};
 use crate::session::SessionId;
 use crate::shard::{Claims, ClusterState, Peers, Shard, ShardConfig, Takeover};
 
-/// Time that a move waits until the other linked members have stored its claim. Shorter: a client that connects at two nodes in quick
-/// succession may get repeats; longer: a dead link that is not noticed yet delays each move as long. `outpost_mqtt_claim_timeouts_total`
+/// Time that a move waits until the other linked members have stored the session's new node. Shorter: a client that connects at
+/// two nodes in quick succession may get repeats; longer: a dead link that is not noticed yet delays each move as long.
+/// `outpost_mqtt_claim_timeouts_total`
 const CLAIM_WAIT_MS_MAX: u64 = 1_000;
 
 /// The sessions that wait by the first rule.
