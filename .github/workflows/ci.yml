@@ -41,7 +41,7 @@ jobs:
       - run: rustup show active-toolchain || rustup toolchain install
       - uses: Swatinem/rust-cache@v2
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # The check against Home Assistant needs a newer Python than Debian has, and Debian has no Kubernetes.
+      # The check against Home Assistant needs a newer Python than Debian has, and Debian has neither Kubernetes nor mdBook.
       - uses: mamba-org/setup-micromamba@v2
       # All parts but `arm`, which has the next job.
       - run: .ci/release sweeps io-threads features docs packages chaos clients embedding home-assistant kubernetes containers
@@ -51,6 +51,12 @@ jobs:
         with:
           name: packages
           path: target/packages
+          if-no-files-found: error
+      - if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: site
+          path: target/site
           if-no-files-found: error
 
   # A job of its own, because three optimized builds and a store above 4 GB need the time and the disk of one.
