@@ -24,7 +24,7 @@ export const SECTIONS = [
   section(
     "Diagnose",
     view("clients", "Clients"),
-    view("ways", "A message’s way"),
+    view("ways", "Message traces"),
     view("trace", "Trace"),
     view("actors", "Actors"),
   ),

@@ -59,7 +59,7 @@ function actions(thing) {
     connected,
     client_ids: [id],
   } = thing;
-  const question = `Forget the pace, the labels and the events of ${name}?`;
+  const question = `Forget the usual interval, the labels and the events of ${name}?`;
   const close = ({ currentTarget }) => currentTarget.hidePopover();
   const menu = h(
     "div.menu",

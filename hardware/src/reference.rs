@@ -10,7 +10,7 @@ const HEAD: &str = "# Drivers
 Written from the program; a test keeps the two equal. `outpost driver describe NAME` prints one section.
 
 **No driver on this page has been run with a real chip, sensor or board.** Each passes `outpost driver test` against a simulated
-device. [The guide](../guides/drivers.md#what-has-been-tested) lists the drivers that have also met a kernel or a firmware.
+device. [Tested servers, devices and platforms](tested.md) lists the drivers that have also run against a kernel or a firmware.
 ";
 
 pub fn page() -> String {

@@ -123,13 +123,13 @@ pub(super) fn detail(device: &ThingDetail, paint: Paint) -> String {
     add("protocol", thing.protocol.clone());
     add("last seen", device.last_seen_ms.map(ago));
     add(
-        "usual pace",
+        "interval",
         device.pace_s.map(|pace_s| format!("every {}", duration(pace_s.round() as u64))),
     );
     let limit = match (device.silent_after_s, device.limit.as_str()) {
         (Some(limit_s), origin) => format!("{}, {origin}", duration(limit_s)),
         (None, "irregular") => "no limit, because its messages are irregular".to_owned(),
-        (None, "learning") => "no limit yet; 17 messages show its pace".to_owned(),
+        (None, "learning") => "no limit yet; 17 messages show its usual interval".to_owned(),
         (None, _) => "no limit".to_owned(),
     };
     add(

@@ -74,7 +74,7 @@ export function limitField(seconds) {
   const value = seconds == null ? "" : limitText(seconds).replace("never", "0");
   return [
     input("Longest silence", "limit", { value, placeholder: "25 h" }),
-    hint("Such as 90 s, 15 min, 25 h or 7 d. 0: never silent. Empty: the node learns the pace."),
+    hint("Such as 90 s, 15 min, 25 h or 7 d. 0: never silent. Empty: the node learns the usual interval."),
   ];
 }
 

@@ -145,7 +145,7 @@ function supervision(thing, rules) {
   ];
   return ui.pairs([
     ["Last message", ago(thing.last_message_ms, now())],
-    ["Usual pace", pace],
+    ["Usual interval", pace],
     ["Silent after", [thing.silent_after_s ? seconds(thing.silent_after_s) : "no limit", change]],
     ["Reconnects", `${number(thing.breaks)} in 10 minutes`],
     [

@@ -5,8 +5,8 @@ use crate::pace::{Beat, Pace};
 use crate::sessions::SAME_REPORT_MS;
 use crate::{Health, Id, Ms};
 
-/// Topics of one device whose pace is learned. A further topic replaces one without a pace. If all have a pace, the further
-/// topic counts only for the pace of the whole device.
+/// Topics of one device whose usual interval is learned. A further topic replaces one without such an interval. If all have one, the
+/// further topic counts only for the interval of the whole device.
 pub const DEVICE_TOPICS_MAX: usize = 64;
 
 /// A regular topic that is at most so many times slower than the fastest one must be overdue too, before a device is silent.

@@ -34,7 +34,7 @@ impl Thing<'_> {
                 "its messages are irregular, and its connection has no keep-alive"
             }
             Limit::Irregular => "its messages are irregular",
-            Limit::Learning | Limit::Learned => "its pace is not known yet",
+            Limit::Learning | Limit::Learned => "its usual interval is not known yet",
         };
         let unsupervised = self.is_unsupervised().then(|| format!("Is not supervised: {why}"));
         unsupervised.into_iter().chain(self.unread_values()).chain(self.failed_values()).collect()

@@ -205,7 +205,7 @@ fn a_limit_makes_an_irregular_device_supervised_also_at_an_overview() {
     site.publish("$bridge", "door", "open");
     assert_eq!(exchange(&mut site), [false; 2]);
     let spots = site.health.named("door").unwrap().blind_spots();
-    assert_eq!(spots, ["Is not supervised: its pace is not known yet"]);
+    assert_eq!(spots, ["Is not supervised: its usual interval is not known yet"]);
     site.set_profile("door", limit(90_000));
     assert_eq!(exchange(&mut site), [true; 2]);
 }

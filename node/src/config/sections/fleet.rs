@@ -13,7 +13,7 @@ section! {
     pub struct Fleet {
         /// Seconds after which a steady device with a broken connection is lost. Lower: a reboot raises an alarm.
         pub lost_after_s: u32 = LOST_AFTER_S, if Range(1, 604_800);
-        /// Seconds for which a leaf is away, or any node has a problem, before its alarm. Lower: a gap of a mobile line raises an alarm. Left out: 300, or
+        /// Seconds for which a leaf is away, or any node has a problem, before its alarm. Lower: a short outage of a mobile link raises an alarm. Left out: 300, or
         /// `fleet.lost_after_s` if that is below 60 or above 300.
         pub site_alarm_after_s: Option<u32> = None, if Range(1, 604_800);
         /// A device that has once held a connection for so many seconds is steady. Lower: devices that sleep without a
@@ -34,8 +34,8 @@ section! {
         /// Devices whose health this node keeps, in about 330 bytes each. Further ones are served without a health
         /// (`outpost_fleet_refused_total`).
         pub watched_max: usize = 250_000, if Range(0, 10_000_000);
-        /// Memory for the newest values of all devices, and for the paces of their topics. Above it, checks read only the
-        /// newest message, and a device has one pace for all topics (`outpost_fleet_values_left_out_total`). The times and
+        /// Memory for the newest values of all devices, and for the learned intervals of their topics. Above it, checks read only the
+        /// newest message, and a device has one interval for all topics (`outpost_fleet_values_left_out_total`). The times and
         /// qualities of the values may take twice as much again, at 28 bytes a value.
         pub values_bytes_max: usize = 33_554_432, if Range(0, 4_000_000_000);
         /// What becomes of devices that describe themselves for Home Assistant, or by Tasmota's discovery or Sparkplug.
