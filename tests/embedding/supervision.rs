@@ -8,7 +8,7 @@ use outpost::{Actor, BoxError, Context, Mailbox, Node};
 
 use super::{Pen, ask, builder, clerk, diary, has_problem, listed, problems};
 use crate::support::client::{Client, Options, Properties};
-use crate::support::{DEADLINE, http, until};
+use crate::support::{DEADLINE, http, until, until_after};
 
 /// Writes its start and its stop into the diary. A parent has one child of its own kind.
 struct Family(Pen);
@@ -223,7 +223,7 @@ async fn the_mailbox_of_a_child_is_no_orphan_while_its_parent_cannot_start() {
 }
 
 #[e2e]
-async fn a_handler_that_hangs_is_dropped_at_the_stop_and_its_message_stays() {
+async fn a_handler_that_hangs_is_a_problem_and_its_message_outlasts_the_stop() {
     let (folder, (pen, mut diary)) = (tempfile::tempdir().unwrap(), diary());
     let node = builder(folder.path())
         .spawn("valve", Mailbox::new("cmd"), clerk(&pen))
@@ -232,6 +232,8 @@ async fn a_handler_that_hangs_is_dropped_at_the_stop_and_its_message_stays() {
         .unwrap();
     node.client().send("cmd", "hang").await.unwrap();
     diary.expect(&["hang"]).await;
+    let hangs = ["actor valve has not returned from `handle` for more than 30s"];
+    until_after(Duration::from_secs(30), hangs[0], async || problems(&node).await == hangs).await;
     node.stop().await;
     let make = move || Driver(pen.clone(), Arc::new(true.into()));
     let node =
