@@ -45,7 +45,7 @@ fn compute(expression: &str, constant: &dyn Fn(&str) -> Option<String>) -> Optio
             _ => left.checked_mul(right),
         };
     }
-    match expression.split(" as ").next()? {
+    match expression.split(" as ").next()?.trim() {
         "i32::MAX" => Some(i32::MAX as u64),
         term => term.replace('_', "").parse().ok().or_else(|| compute(&constant(term)?, constant)),
     }
@@ -68,6 +68,7 @@ fn values_are_computed_and_have_units() {
         ("HELD_MS_MAX", "48 * 3_600_000", "2 d"),
         ("WAIT_MAX", "Duration::from_secs(90)", "90 s"),
         ("RATE_MAX", "10 * STEP_MAX as u32 + 1", "1,281"),
+        ("RATE_MAX", "(3 * STEP_MAX) as usize", "384"),
         ("RATE_MAX", "OTHER_MAX * 2", "`OTHER_MAX * 2`"),
     ] {
         assert_eq!(readable(name, expression, &constant), expected);
