@@ -6,6 +6,7 @@ cloud=$NODE
 run 'leaf add' '^outpost leaf join 127.0.0.1:17447 --name site-1'
 fill opl-… "$(grep -o 'opl-[^ ]*' "$OUT")"
 fill 3F9A… "$(sed -n 's/.*--fingerprint \([^ ]*\).*/\1/p' "$OUT")"
+run 'leaf join'
 shown checks.pressure >site/conf.d/pump.toml
 retry 'leaf ls' '^site-1 +ok'
 run 'device add'
