@@ -57,6 +57,12 @@ fn equal_seeds_give_equal_runs() {
 }
 
 #[test]
+fn a_trace_does_not_change_the_run() {
+    let options = Options { maintain: true, ..with_leaves() };
+    assert_eq!(run(0, Options { trace: true, ..options }).hash, run(0, options).hash);
+}
+
+#[test]
 fn every_planted_bug_is_found() {
     let mut sound = BTreeMap::new();
     for (name, mutant) in Mutant::OF_HUBS {

@@ -74,7 +74,8 @@ impl Process {
             }
             let mut idle = true;
             while let Some(event) = self.shard.poll_event() {
-                idle = false;
+                // Only a traced run has these lines, and must take the same rounds as the run that it replays.
+                idle &= matches!(event, Event::Protocol(_));
                 let queued = self.queued.as_mut();
                 if !queued.is_some_and(|queued| queued.carry_out(&event, &mut self.shard, now)) {
                     self.carry_out(event, now, wanted);
