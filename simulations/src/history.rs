@@ -7,7 +7,7 @@ use outpost_chaos::timeline::Timeline;
 use outpost_model::QoS;
 
 use crate::clock::Micros;
-use crate::maintain::connections::{Connection, Seen};
+use crate::maintain::connections::{Connection, Crossing, Seen};
 use crate::node::Link;
 use crate::tally::Tally;
 
@@ -117,11 +117,13 @@ pub struct History {
     pub timeline: Timeline,
     /// In a script: since when all nodes have had all subscriptions.
     pub warm_since: Micros,
-    /// An operator stops and drains nodes. The next four records are used only then.
+    /// An operator stops and drains nodes. The next five records are used only then.
     pub has_maintenance: bool,
     pub connections: BTreeMap<Link, Connection>,
     /// In order of arrival.
     pub seen: Vec<Seen>,
+    /// In order of arrival.
+    pub crossings: Vec<Crossing>,
     /// When the operator ran `cluster forget`: (forgotten node, time).
     pub forgets: Vec<(usize, Micros)>,
     /// When a node with an empty disk took the place of another: (node, time).

@@ -4,8 +4,10 @@ use outpost_membership::{EventTarget, Lane, PeerFrame};
 use outpost_model::NodeId;
 
 use crate::Mutant;
+use crate::client::number_in;
 use crate::clock::{MS, Micros, SECOND};
 use crate::history::Transmission;
+use crate::maintain::connections::Crossing;
 use crate::network::{Carried, End};
 use crate::node::{Link, PeerState};
 use crate::workload::shared_filters_of;
@@ -203,6 +205,13 @@ impl World {
         if self.is_stolen(from) || self.is_stolen(to) {
             self.at(to, |node, now| node.frame(id, frame, now));
             return;
+        }
+        if let PeerFrame::Event { message, target, .. } = &frame
+            && let Some(number) = number_in(&message.payload)
+            && self.history.has_maintenance
+        {
+            let is_part = target.as_ref().is_some_and(|target| target.session.is_some());
+            self.history.crossings.push(Crossing { link: (from, to), number, is_part, at });
         }
         if let PeerFrame::Clock { ms, .. } = frame {
             self.note_clock(from, ms);

@@ -63,6 +63,18 @@ pub struct Seen {
     pub is_news: bool,
 }
 
+/// An event that has arrived in its turn, without overtaking.
+#[derive(Debug, Clone)]
+pub struct Crossing {
+    /// The sending and the receiving node.
+    pub link: (usize, usize),
+    /// The number of the message.
+    pub number: usize,
+    /// The event is a part of a moving session.
+    pub is_part: bool,
+    pub at: Micros,
+}
+
 impl History {
     /// The connections of a client, oldest first.
     pub fn connections_of(

@@ -83,6 +83,7 @@ fn check_differences(world: &World, terms: &Terms) -> Vec<String> {
                     Subject::Status(link) => presence::is_open_question(world, terms, link, at),
                     Subject::Watcher(client, number) => {
                         has_paused(world, client, at)
+                            || watchers::waits_behind_move(&world.history, (client, number), at)
                             || watchers::may_miss(world, terms, (client, number), at)
                     }
                 }

@@ -1,8 +1,11 @@
 //! Each checker passes a sound run, and fails once the record of that run is falsified.
 
+use outpost_model::QoS;
+
 use super::*;
 use crate::Options;
-use crate::history::History;
+use crate::history::{History, Published};
+use crate::maintain::connections::{Connection, Crossing};
 
 /// A falsified record must show within so many seeds.
 const SEEDS_MAX: u64 = 200;
@@ -14,6 +17,27 @@ fn only_a_difference_that_lasts_without_an_excuse_is_reported() {
     assert_eq!(lasting(&times, |_| false), Some(times[2]));
     assert_eq!(lasting(&times, |at| at == times[2]), Some(times[3]));
     assert_eq!(lasting(&times, |at| at == times[3]), None);
+}
+
+#[test]
+fn only_a_part_of_its_own_topic_on_its_own_link_excuses_a_late_message() {
+    let waits = |crossings: &[((usize, usize), usize, bool, Micros)]| {
+        let mut history = History::default();
+        history.publishes =
+            ["t", "t", "u"].map(|it| Published::new(0, it, QoS::AtLeastOnce)).into();
+        history.connections.insert((7, 0), Connection { node: 1, ..Connection::default() });
+        let crossing = |&(link, number, is_part, at)| Crossing { link, number, is_part, at };
+        history.crossings = crossings.iter().map(crossing).collect();
+        watchers::waits_behind_move(&history, (7, 1), 10)
+    };
+    let (part, own) = (((0, 1), 0, true, 20), ((0, 1), 1, false, 30));
+    assert!(waits(&[part, own]));
+    assert!(!waits(&[part]), "the message never comes");
+    assert!(!waits(&[((0, 1), 0, true, 5), own]), "the part has arrived already");
+    assert!(!waits(&[((0, 1), 0, false, 20), own]), "an ordinary backlog");
+    assert!(!waits(&[((0, 1), 2, true, 20), own]), "another topic");
+    assert!(!waits(&[((2, 1), 0, true, 20), own]), "another link");
+    assert!(!waits(&[((0, 2), 0, true, 20), ((0, 2), 1, false, 30)]), "another node");
 }
 
 #[test]

@@ -9,7 +9,8 @@ use outpost_model::topic::pattern_matches;
 
 use super::Subject;
 use crate::clock::Micros;
-use crate::history::{Published, Transmission};
+use crate::history::{History, Published, Transmission};
+use crate::maintain::connections::Crossing;
 use crate::maintain::{WATCHED, status_topic};
 use crate::profile::Role;
 use crate::workload::{READINGS_WAIT, RETAINED};
@@ -59,6 +60,27 @@ pub(super) fn may_miss(
     };
     world.clients[client].profile.durable
         && world.history.publishes[number].transmissions.iter().any(may_miss)
+}
+
+/// A topic cannot overtake a part of a moving session on that topic. So a message takes as long as the backlog before that part.
+/// Whether the message was still to cross a link to the watcher's node, behind such a part.
+pub(super) fn waits_behind_move(
+    history: &History,
+    (client, number): (usize, usize),
+    at: Micros,
+) -> bool {
+    let mut connections = history.connections_of(client).rev();
+    let Some(node) = connections.find(|(_, it)| it.began <= at).map(|(_, it)| it.node) else {
+        return false;
+    };
+    let topic_of = |number: usize| history.publishes.get(number).map(|it| &it.topic);
+    let later = &history.crossings[history.crossings.partition_point(|it| it.at <= at)..];
+    let is_own = |it: &Crossing| (it.link.1, it.number, it.is_part) == (node, number, false);
+    later.iter().position(is_own).is_some_and(|own| {
+        later[..own].iter().any(|it| {
+            it.is_part && it.link == later[own].link && topic_of(it.number) == topic_of(number)
+        })
+    })
 }
 
 /// Whether a value, or a removal, was written with QoS 0 so recently that a watcher may be ahead of its node.
