@@ -16,7 +16,7 @@ pub fn readable(name: &str, expression: &str, constant: &dyn Fn(&str) -> Option<
     });
     let (amount, factor) = duration.unwrap_or((expression, 1));
     let Some(number) = compute(amount, constant).map(|number| number * factor) else {
-        return if expression.is_empty() { "–".to_owned() } else { format!("`{expression}`") };
+        return format!("`{expression}`");
     };
     let name = name.to_uppercase();
     let units = match () {
