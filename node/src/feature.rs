@@ -122,6 +122,9 @@ pub type WiredDevices = fn(&Config) -> Vec<WiredDevice>;
 /// Converts `desired`, `reported` or `delta` of a shadow.
 pub type ShadowForm = fn(&serde_json::Value) -> serde_json::Value;
 
+/// The name of the feature that runs the actors of an embedding program.
+pub const APPLICATION: &str = "application";
+
 /// A part of the node with actors, routes and figures of its own.
 pub trait Feature: Send + Sync + 'static {
     /// The first word of its parts in the list of problems, for example `bridge`.

@@ -1,9 +1,9 @@
 //! Queues that stand still and lost stores, against what the test has held back and wiped.
 
-use outpost_mqtt::packet::Connect;
+use outpost_mqtt::packet::{Connect, Publish};
 
 use crate::long_backlogs::{leave_subscribed, send};
-use crate::world::{World, v5};
+use crate::world::{World, publish, v5};
 
 /// Lets the time pass, and returns each queue that stands still as receiver and messages.
 fn standing_after(world: &mut World, seconds: u64) -> Vec<(String, u64)> {
@@ -29,6 +29,22 @@ fn the_queue_of_a_connected_client_stands_still_and_that_of_an_absent_client_doe
     assert_eq!(standing_after(&mut world, 1), [("mute".to_owned(), 3)]);
     assert_eq!(world.drain(mute).len(), 3);
     assert_eq!(standing_after(&mut world, 0), []);
+}
+
+#[test]
+fn expired_messages_that_wait_for_the_clock_after_a_start_do_not_stand_still() {
+    let mut world = World::new();
+    leave_subscribed(&mut world, 0, "valve", "t");
+    let sender = world.connect(v5("sender"));
+    world.publish(sender, Publish { expiry_s: Some(5), ..publish("t", "open", 1, 1) });
+    world.sync();
+    world.pass(1_000);
+    world.crash(0);
+    world.pass(6_000);
+    world.connect(Connect { keep_alive_s: 0, ..v5("valve") });
+    assert_eq!(standing_after(&mut world, 60), []);
+    send(&mut world, 0, "t", 1, 1);
+    assert_eq!(standing_after(&mut world, 40), [("valve".to_owned(), 2)]);
 }
 
 #[test]

@@ -184,6 +184,11 @@ impl Outbound {
         self.0.as_ref().map_or(0, |queue| queue.in_flight)
     }
 
+    /// Deliveries that wait until their expiry is certain.
+    pub fn held(&self) -> usize {
+        self.0.as_ref().map_or(0, |queue| queue.held)
+    }
+
     /// Time of acceptance of the oldest message in memory.
     pub fn oldest_ms(&self) -> Option<u64> {
         self.0.as_ref()?.slots.front().map(|slot| slot.delivery.message.accepted_wall_ms)

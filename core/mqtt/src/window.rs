@@ -114,7 +114,7 @@ pub(crate) struct Queue {
     pub(crate) slots: VecDeque<Slot>,
     /// Number of deliveries at the front that another node had sent: they are out of sequence.
     restored: usize,
-    held: usize,
+    pub(crate) held: usize,
     /// Sequence numbers on disk only, all above those in `slots`.
     pub(crate) cold: Range<u64>,
     pub(crate) in_flight: usize,

@@ -75,6 +75,13 @@ pub fn unserved_groups<'a>(groups: impl Iterator<Item = (&'a str, u64)>) -> Vec<
     shortened(all, "further share groups without a member", "outpost client ls --queued")
 }
 
+/// Takes the messages in the mailboxes of a program that cannot run actors.
+pub fn without_actors(messages: u64) -> Option<ListedProblem> {
+    let cause = format!("have {}, and this program has no actors", counted(messages, "message"));
+    let remedy = "start the program that embeds this node in place of `outpost node`; `outpost client ls --queued` lists the mailboxes";
+    (messages > 0).then(|| problem(Level::Warning, "actors", "mailboxes", cause, remedy))
+}
+
 /// The subject of the problems of clients that are refused.
 pub const CLIENTS: &str = "clients";
 

@@ -4,6 +4,7 @@ use outpost_flow::outcomes::RefusedSender;
 use outpost_flow::standstill::{STANDSTILL_MS, Standstills};
 use outpost_model::{NodeId, Now};
 
+use crate::ports::ACTOR_CLIENTS;
 use crate::session::SessionId;
 use crate::shard::diagnostics::refusals::cut;
 use crate::shard::session::slot::SessionSlot;
@@ -17,6 +18,8 @@ pub struct Effects {
     pub held_links: Vec<HeldLink>,
     /// The share groups with messages and without a connected member.
     pub unserved: Vec<GroupBacklog>,
+    /// The messages in the mailboxes of actors that do not read.
+    pub unread_by_actors: u64,
 }
 
 /// The backlog of a peer comes only as fast as one receiver reads it.
@@ -44,6 +47,9 @@ pub struct StandingQueue {
     pub for_ms: u64,
 }
 
+/// The backlog of a share group, and the group's members.
+type Group = (SessionId, Vec<SessionId>);
+
 #[derive(Debug, Default)]
 pub(crate) struct EffectWatch {
     queues: Standstills<Queue>,
@@ -66,11 +72,23 @@ impl Shard {
             Some(HeldLink { node: self.peers.name(id), client, for_ms })
         });
         let backlogs = self.group_backlogs().into_iter();
+        let mailboxes = self.sessions.iter().map(|(_, slot)| slot).filter(|slot| {
+            slot.queued > 0 && slot.conn.is_none() && slot.client_id.starts_with(ACTOR_CLIENTS)
+        });
+        let is_settling = self.clocks.ages_due_ms().is_some();
+        let waits_for_client = |slot: &SessionSlot| {
+            // Messages that seem to have expired wait for the first minutes after a start, in case the clock is corrected.
+            let body = self.scheduler.session(slot.cell).filter(|_| is_settling);
+            slot.queued as usize > body.map_or(0, |it| it.outbound.held())
+        };
+        let queues =
+            self.sessions.iter().filter(|(_, slot)| slot.queued > 0 && waits_for_client(slot));
         Effects {
+            unread_by_actors: mailboxes.map(|slot| u64::from(slot.queued)).sum(),
             held_links: held_links.collect(),
             unserved: backlogs.filter(|it| it.messages > 0 && !it.is_served).collect(),
             standing: self.diagnostics.effects.standing(
-                &groups,
+                (queues, &groups),
                 &self.sessions,
                 &self.connections,
                 &self.scheduler,
@@ -84,19 +102,18 @@ impl Shard {
 }
 
 impl EffectWatch {
-    fn standing(
+    fn standing<'a>(
         &mut self,
-        groups: &[(SessionId, Vec<SessionId>)],
+        (queues, groups): (impl Iterator<Item = (SessionId, &'a SessionSlot)>, &[Group]),
         sessions: &Sessions,
         connections: &Connections,
         scheduler: &Scheduler,
         peers: &Peers,
         now: Now,
     ) -> Vec<StandingQueue> {
-        let served =
-            sessions.iter().filter(|(_, slot)| slot.queued > 0).filter_map(|(at, slot)| {
-                Some((Queue::Session(at, slot.number), completed(slot, connections, scheduler)?))
-            });
+        let served = queues.filter_map(|(at, slot)| {
+            Some((Queue::Session(at, slot.number), completed(slot, connections, scheduler)?))
+        });
         let of_groups = groups.iter().map(|(backlog, members)| {
             let taken = |member: &SessionId| {
                 let slot = &sessions[*member];

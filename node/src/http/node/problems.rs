@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::NodeBackend;
+use crate::feature::APPLICATION;
 use crate::http::backend::Backend as _;
 use crate::monitor::checks::CHECK_EVERY;
 use crate::shadow::ShadowCommand;
@@ -74,7 +75,11 @@ impl NodeBackend {
         );
         let (stats, effects) = of_shard.ok().and_then(Result::ok).unzip();
         let now = clock::now();
-        let mut further = of_effects(&effects.unwrap_or_default(), now);
+        let effects = effects.unwrap_or_default();
+        let mut further = of_effects(&effects, now);
+        if self.features.iter().all(|it| it.name() != APPLICATION) {
+            further.extend(effects::without_actors(effects.unread_by_actors));
+        }
         let endless = endless.map(|keys| effects::endless(keys.into_iter().flatten().map(name_of)));
         for answer in of_features.into_iter().chain([endless]) {
             further.extend(answer.unwrap_or_else(|silent| vec![*silent]));
@@ -120,7 +125,7 @@ async fn answer_of<T>(part: &str, asked: impl Future<Output = T>) -> Result<T, B
 }
 
 fn of_effects(
-    Effects { standing, refused, lost_stores, held_links, unserved }: &Effects,
+    Effects { standing, refused, lost_stores, held_links, unserved, .. }: &Effects,
     now: Now,
 ) -> Vec<ListedProblem> {
     fn party(name: &str, is_node: bool) -> Party<'_> {
