@@ -55,6 +55,8 @@ pub enum TreeMsg {
     Replace(&'static str, Vec<ChildSpec>),
     /// From an embedding program: the child of this role and name stops, and does not start again.
     Remove(&'static str, String),
+    /// From a child of this role and name: the cause of its failures is gone. This may come before or after the report of the last failure.
+    Forgive(&'static str, String),
     /// From the HTTP interface: the children and their state.
     List(RpcReplyPort<Vec<ActorInfo>>),
 }
@@ -129,6 +131,7 @@ impl Actor for Tree {
             TreeMsg::Add(spec) => state.add(&myself, spec),
             TreeMsg::Replace(role, specs) => state.replace(&myself, role, specs),
             TreeMsg::Remove(role, name) => state.remove(role, |other| other == name),
+            TreeMsg::Forgive(role, name) => state.forgive(&myself, role, &name),
             // The caller may be gone, which must not fail the supervisor.
             TreeMsg::List(reply) => drop(reply.send(state.list())),
         }
@@ -182,6 +185,17 @@ impl TreeState {
             self.by_actor.retain(|_, other| *other != index);
             self.outages.end(role, &child.spec.name);
             child.actor.inspect(|actor| actor.stop(Some(STOPPED.to_owned())));
+        }
+    }
+
+    fn forgive(&mut self, myself: &ActorRef<TreeMsg>, role: &'static str, name: &str) {
+        let now_ms = self.now_ms();
+        let mut children = self.children.iter_mut();
+        let found = children.find(|(_, child)| child.spec.role == role && child.spec.name == name);
+        if let Some((&index, child)) = found
+            && child.restarts.forgive(now_ms)
+        {
+            self.start_child(myself, index);
         }
     }
 

@@ -9,6 +9,9 @@ use serde_json::json;
 use super::{Diary, Pen, builder, clerk, diary, has_problem, listed, problems};
 use crate::support::until;
 
+/// A broken pump writes each attempt at this level into the diary.
+const NOTED: u64 = 77;
+
 /// Reaches the level 80 at most, and none while it is broken.
 struct Pump(Pen, Arc<AtomicBool>);
 
@@ -21,6 +24,9 @@ impl Actor for Pump {
 
     async fn handle_delta(&mut self, delta: Delta, context: &Context) -> Result<(), BoxError> {
         if self.1.load(SeqCst) {
+            if delta.state["level"] == NOTED {
+                self.0.try_send("attempt".to_owned())?;
+            }
             return Err("the bus is down".into());
         }
         let level = delta.state["level"].as_u64().unwrap();
@@ -60,7 +66,27 @@ async fn a_failing_delta_lets_orders_pass_and_is_applied_when_the_device_works_a
     diary.expect(&["order"]).await;
     is_broken.store(false, SeqCst);
     diary.expect(&["level 30"]).await;
-    assert_eq!(problems(&node).await, [""; 0], "nothing is set aside");
+    until("no problem", async || problems(&node).await.is_empty()).await;
+    node.stop().await;
+}
+
+#[e2e]
+async fn a_delta_that_keeps_failing_waits_alone_and_a_changed_one_is_tried_at_once() {
+    let is_broken = Arc::new(AtomicBool::new(true));
+    let (node, mut diary) = pump(&is_broken).await;
+    let client = node.client();
+    client.shadow("pump").desire(&json!({ "level": NOTED })).await.unwrap();
+    // The next attempt comes 12.8 s later.
+    diary.expect(&["attempt"; 8]).await;
+    // A report publishes the same delta again.
+    client.shadow("pump").report(&json!({ "heat": 1 })).await.unwrap();
+    client.send("cmd", "order").await.unwrap();
+    diary.expect(&["order"]).await;
+    has_problem(&node, "actor pump has failed at the delta of \"pump\": the bus is down").await;
+    is_broken.store(false, SeqCst);
+    client.shadow("pump").desire(&json!({ "level": 1 })).await.unwrap();
+    diary.expect(&["level 1"]).await;
+    until("no problem", async || problems(&node).await.is_empty()).await;
     node.stop().await;
 }
 

@@ -6,11 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 use outpost::{Actor, BoxError, Context, Error, Mailbox, Node};
+use outpost_node::Hooks;
 use serde_json::{Value, json};
 
 use super::{Pen, ask, builder, clerk, diary, has_problem, listed, problems};
 use crate::support::client::{Client, Options};
-use crate::support::until;
+use crate::support::node::TestNode;
+use crate::support::outpost::outpost_in;
+use crate::support::{http, until};
 
 /// Fails at every hundredth call, by turns with a panic and with an error.
 struct Unsteady(Pen, Arc<AtomicU32>);
@@ -85,6 +88,55 @@ async fn messages_that_cannot_succeed_are_set_aside_with_their_reasons() {
     until("the end of the problem", async || problems(&node).await.is_empty()).await;
     node.stop().await;
     assert_eq!(diary.rest(), [""; 0], "an orderly stop repeats nothing");
+}
+
+#[e2e]
+async fn an_order_does_not_wait_for_the_failures_of_orders_that_are_set_aside() {
+    let (pen, mut diary) = diary();
+    let node = Node::builder().temporary();
+    let node = node.spawn("valve", Mailbox::new("cmd").attempts_max(2), clerk(&pen));
+    let node = node.start().await.unwrap();
+    for order in ["error", "panic"].repeat(10).into_iter().chain(["close"]) {
+        node.client().send("cmd", order).await.unwrap();
+    }
+    diary.expect(&["error", "error", "panic", "panic"].repeat(10)).await;
+    diary.expect(&["close"]).await;
+    has_problem(&node, "has set aside 20 messages").await;
+    node.stop().await;
+}
+
+#[e2e]
+async fn a_mailbox_from_a_backup_follows_changed_filters_and_repeats_no_retained_order() {
+    let (folder, (pen, mut diary)) = (tempfile::tempdir().unwrap(), diary());
+    let with = |mailbox| builder(folder.path()).spawn("valve", mailbox, clerk(&pen)).start();
+    let node = with(Mailbox::new("old").and("kept")).await.unwrap();
+    node.client().retain("kept", "\"retained\"").await.unwrap();
+    diary.expect(&["retained"]).await;
+    node.stop().await;
+    for verb in ["backup", "restore"] {
+        let done = outpost_in(folder.path(), &format!("{verb} copy --data-dir data")).await;
+        assert_eq!(done.code, Some(0), "{done:?}");
+    }
+    let node = with(Mailbox::new("kept")).await.unwrap();
+    node.client().send("old", "unwanted").await.unwrap();
+    node.client().send("kept", "last").await.unwrap();
+    diary.expect(&["last"]).await;
+    node.stop().await;
+}
+
+#[e2e]
+async fn a_program_without_actors_names_the_messages_in_mailboxes() {
+    let (folder, (pen, _diary)) = (tempfile::tempdir().unwrap(), diary());
+    let node = builder(folder.path()).spawn("valve", Mailbox::new("cmd"), clerk(&pen));
+    node.start().await.unwrap().stop().await;
+
+    let data = folder.path().join("data");
+    let node = TestNode::start_with(|config| config.node.data_dir = data, Hooks::default()).await;
+    Client::connect(node.mqtt(), Options::v5("sender")).await.publish("cmd", "\"open\"", 1).await;
+    let (_, answer) = http::get(node.http(), "/api/v1/problems").await;
+    let found = answer["problems"].as_array().unwrap().iter().find(|it| it["part"] == "mailboxes");
+    assert_eq!(found.unwrap()["cause"], "have 1 message, and this program has no actors");
+    node.stop().await;
 }
 
 /// The copy of an idle node's folder is what a kill would leave.

@@ -242,6 +242,26 @@ async fn a_handler_that_hangs_is_a_problem_and_its_message_outlasts_the_stop() {
     node.stop().await;
 }
 
+#[e2e]
+async fn a_handler_that_is_dropped_for_a_stop_uses_up_no_attempt() {
+    let (folder, (pen, mut diary)) = (tempfile::tempdir().unwrap(), diary());
+    let mailbox = || Mailbox::new("cmd").attempts_max(1);
+    // The first attempt is not written, so only the second stop could use up the one attempt.
+    for life in 0..2 {
+        let node = builder(folder.path()).spawn("valve", mailbox(), clerk(&pen));
+        let node = node.start().await.unwrap();
+        if life == 0 {
+            node.client().send("cmd", "hang").await.unwrap();
+        }
+        diary.expect(&["hang"]).await;
+        node.stop().await;
+    }
+    let make = move || Driver(pen.clone(), Arc::new(true.into()));
+    let node = builder(folder.path()).spawn("valve", mailbox(), make).start().await.unwrap();
+    diary.expect(&["hang"]).await;
+    node.stop().await;
+}
+
 /// Its timer is always due.
 struct Busy(Pen);
 

@@ -174,6 +174,16 @@ impl RestartState {
         true
     }
 
+    /// The cause of the failures is gone, so the next failure counts as the first. `true`: start the actor now.
+    pub fn forgive(&mut self, now_ms: u64) -> bool {
+        let is_released = self.release(now_ms);
+        if let Some(trouble) = self.trouble.as_deref_mut() {
+            let (cause, restarts) = (Arc::clone(&trouble.cause), trouble.restarts);
+            *trouble = Trouble { cause, restarts, ..Trouble::new() };
+        }
+        is_released
+    }
+
     pub fn health(&self) -> Health {
         let Some(trouble) = &self.trouble else { return Health::Running };
         let cause = || Arc::clone(&trouble.cause);
@@ -260,6 +270,20 @@ fn cut(cause: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn forgiving_ends_the_wait_and_the_next_failure_counts_as_the_first() {
+        let mut state = fresh();
+        for _ in 0..8 {
+            state.release(0);
+            state.handle_failure("boom", 0);
+        }
+        assert!(matches!(state.health(), Health::Quarantined { .. }));
+        assert!(state.forgive(0));
+        assert!(!state.forgive(0), "the actor runs already");
+        assert_eq!((state.restarts(), state.last_cause()), (8, Some("boom")));
+        assert_eq!(state.handle_failure("boom", 0), RestartDecision::RestartNow);
+    }
 
     #[test]
     fn the_first_failure_restarts_at_once_and_the_next_wait_longer() {

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::attempts::Attempts;
+use super::failed_deltas::FailedDeltas;
 use super::inbox::Inbox;
 use crate::{Client, Mailbox};
 
@@ -41,6 +42,7 @@ pub(super) struct Entry {
     pub(super) call: Mutex<Option<(&'static str, Instant)>>,
     /// The timer that has failed last, with the cause, until that timer succeeds or is no longer set.
     pub(super) failed_timer: Mutex<Option<(String, String)>>,
+    pub(super) failed_deltas: Mutex<FailedDeltas>,
 }
 
 impl Entry {
@@ -65,6 +67,7 @@ impl Entry {
             is_serving: watch::Sender::new(false),
             call: Mutex::default(),
             failed_timer: Mutex::default(),
+            failed_deltas: Mutex::default(),
         }
     }
 

@@ -1,6 +1,5 @@
 //! The reading end of a mailbox. It outlives the lives of its actor, and keeps the first message until that message is acknowledged.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,8 +43,6 @@ pub(super) struct Inbox {
     attempts: Attempts,
     /// The node's count of drains when it last confirmed a message. A drain takes the oldest messages, so the later ones were there too.
     drains: u64,
-    /// For each shadow, the version in the last notice that was put at the end of the mailbox.
-    postponed: BTreeMap<ShadowKey, u64>,
 }
 
 /// The message that the actor works on.
@@ -80,7 +77,6 @@ impl Inbox {
             first,
             attempts,
             drains,
-            postponed: BTreeMap::new(),
         }
     }
 
@@ -152,26 +148,24 @@ impl Inbox {
         }
     }
 
+    /// The attempts that have begun at the first message. 0 when there is no such message.
+    pub(super) fn attempts(&self) -> u32 {
+        self.first.as_ref().map_or(0, |first| first.attempts)
+    }
+
     /// The handler has failed. The first message stays, unless this was its last attempt.
     pub(super) async fn fail(&mut self, cause: &str) {
-        let count = self.first.as_ref().map_or(0, |first| first.attempts);
+        let count = self.attempts();
         if count >= self.mailbox.attempts() {
             self.reject(format!("attempt {count} of {count} has failed: {cause}")).await;
         }
     }
 
-    /// The handler has failed at the first message, a notice of a delta. A new notice at the end of the mailbox replaces it, so that the
-    /// other messages go first.
-    pub(super) async fn postpone_delta(&mut self, key: &ShadowKey) {
-        if let Ok(Some(version)) = queue_present_delta(&self.client, key).await {
-            self.postponed.insert(key.clone(), version);
-            self.acknowledge().await;
-        }
-    }
-
-    /// Whether the notice of a postponed delta lies between these two versions. That notice then stands for the earlier one.
-    pub(super) fn has_later_notice(&self, key: &ShadowKey, noticed: u64, present: u64) -> bool {
-        self.postponed.get(key).is_some_and(|later| noticed < *later && *later <= present)
+    /// The node has dropped the handler for a stop, which is no failure of the message.
+    pub(super) async fn take_back_attempt(&mut self) {
+        let Some(first) = &mut self.first else { return };
+        first.attempts = first.attempts.saturating_sub(1);
+        self.attempts.write(first.digest, first.attempts).await;
     }
 
     pub(super) async fn reject(&mut self, mut reason: String) {
@@ -249,11 +243,10 @@ async fn open(
     }
     let id = client.name.clone();
     let mut session = Session::open(&client.broker, &id, true).await?;
-    let mut known: Vec<ByteString> = Vec::new();
-    if session.is_present {
-        let views = client.broker.ask(|reply| Command::Sessions(id.to_string(), reply)).await?;
-        known.extend(views.into_iter().filter(|it| it.client_id == id).flat_map(|it| it.filters));
-    }
+    // A session from a backup counts as not present, and has its filters all the same.
+    let views = client.broker.ask(|reply| Command::Sessions(id.to_string(), reply)).await?;
+    let known: Vec<ByteString> =
+        views.into_iter().filter(|it| it.client_id == id).flat_map(|it| it.filters).collect();
     session.subscribe(&mailbox.subscriptions(), &known).await?;
     if is_first || !session.is_present {
         // A shadow publishes its delta only when it changes, which may have been before the mailbox existed.
@@ -264,14 +257,18 @@ async fn open(
     Ok(session)
 }
 
-/// Appends a notice of the shadow's delta to the mailbox, and returns the version. `None`: no delta is known.
-async fn queue_present_delta(client: &Client, key: &ShadowKey) -> Result<Option<u64>, Unavailable> {
-    let state = Shadow { client, key: key.clone() }.get().await.ok().flatten();
-    let Some(state) = state.filter(|state| !state.delta.is_null()) else { return Ok(None) };
+/// Appends a notice of the shadow's delta to the mailbox. Returns false if the shadow is known to have no delta.
+pub(super) async fn queue_present_delta(
+    client: &Client,
+    key: &ShadowKey,
+) -> Result<bool, Unavailable> {
+    let shadow = Shadow { client, key: key.clone() };
+    let Ok(state) = shadow.get().await else { return Ok(true) };
+    let Some(state) = state.filter(|state| !state.delta.is_null()) else { return Ok(false) };
     let payload = json!({ "state": state.delta, "version": state.version }).to_string();
     let (id, notice) = (client.name.clone(), LocalPublish::new(key.topic("update/delta"), payload));
-    let is_queued = client.broker.with(move |shard, now| shard.queue_for(&id, notice, now)).await?;
-    Ok(is_queued.then_some(state.version))
+    client.broker.with(move |shard, now| shard.queue_for(&id, notice, now)).await?;
+    Ok(true)
 }
 
 async fn keep_aside(client: &Client, message: &Message, reason: &str) -> Result<(), SessionError> {

@@ -9,12 +9,13 @@ use futures_util::FutureExt;
 use outpost_actors::cell::panic_text;
 use outpost_actors::tree::Life;
 use outpost_shadow::ShadowKey;
+use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use super::entry::{Entry, Phase};
-use super::inbox::Inbox;
+use super::inbox::{Inbox, queue_present_delta};
 use super::supervisor::Actors;
 use crate::{Actor, BoxError, Context, Error, FromMessage, Message, Reject, Shadow, ShadowState};
 
@@ -35,7 +36,8 @@ pub(super) async fn begin<A: Actor>(
     entry.has_tried.send_replace(true);
     match started {
         Some(Ok(actor)) => {
-            Ok(Box::pin(Running { actor, context, inbox, left_deltas: BTreeMap::new() }.live()))
+            let (left_deltas, offered_delta) = (BTreeMap::new(), Value::Null);
+            Ok(Box::pin(Running { actor, context, inbox, left_deltas, offered_delta }.live()))
         }
         Some(Err(why)) => {
             context.stop_children().await;
@@ -52,6 +54,8 @@ struct Running<A> {
     /// The shadows as `handle_delta` has left them, where it has not changed the delta. A report of the handler publishes such a delta
     /// again, and must not call the handler again.
     left_deltas: BTreeMap<ShadowKey, ShadowState>,
+    /// The delta of the last call of `handle_delta`.
+    offered_delta: Value,
 }
 
 impl<A: Actor> Running<A> {
@@ -60,7 +64,9 @@ impl<A: Actor> Running<A> {
         entry.is_serving.send_replace(true);
         let served = entry.until(Phase::CutOff, self.serve()).await;
         entry.is_serving.send_replace(false);
-        self.context.message = None;
+        if self.context.message.take().is_some() {
+            self.inbox.take_back_attempt().await;
+        }
         self.context.stop_children().await;
         if let Some(Err(cause)) = served {
             return cause;
@@ -81,10 +87,12 @@ impl<A: Actor> Running<A> {
             let timers = self.context.timers.get_mut();
             self.context.entry.failed_timer.lock().take_if(|(timer, _)| !timers.is_set(timer));
             let due = timers.next_due();
+            let delta_due = self.context.entry.failed_deltas.lock().next_due();
             // The order is random, so neither timers nor messages can starve the others.
             tokio::select! {
                 () = &mut stopping => break,
-                () = async { sleep_until(due.expect("the branch is on")).await }, if due.is_some() => self.fire_timer().await?,
+                () = wait_until(due) => self.fire_timer().await?,
+                () = wait_until(delta_due) => self.repeat_delta().await,
                 () = self.inbox.wait() => self.deliver().await?,
             }
         }
@@ -106,6 +114,14 @@ impl<A: Actor> Running<A> {
         })
     }
 
+    async fn repeat_delta(&mut self) {
+        let entry = &self.context.entry;
+        let Some(key) = entry.failed_deltas.lock().take_due(Instant::now()) else { return };
+        if matches!(queue_present_delta(&entry.client, &key).await, Ok(false)) {
+            entry.failed_deltas.lock().remove(&key);
+        }
+    }
+
     async fn deliver(&mut self) -> Result<(), String> {
         let Some(message) = self.inbox.begin_attempt().await else { return Ok(()) };
         self.context.message = Some(message.clone());
@@ -119,19 +135,38 @@ impl<A: Actor> Running<A> {
             None => call(&entry, "handle", self.offer(&message)).await,
         };
         self.context.message = None;
+        let has_failed_before = self.inbox.attempts() > 1;
         match handled {
             Ok(()) => self.inbox.acknowledge().await,
-            Err(why) if is_fault_of_message(&why) => self.inbox.reject(why.to_string()).await,
-            Err(why) => {
-                let cause = causes(&why);
-                match shadow {
-                    Some(key) => self.inbox.postpone_delta(key).await,
-                    None => self.inbox.fail(&cause).await,
-                }
-                return Err(cause);
+            Err(why) if is_fault_of_message(&why) => {
+                shadow.inspect(|key| entry.failed_deltas.lock().remove(key));
+                self.inbox.reject(why.to_string()).await;
             }
+            Err(why) => return Err(self.fail(shadow, causes(&why)).await),
+        }
+        if has_failed_before {
+            self.context.actors.forgive(&entry.name);
         }
         Ok(())
+    }
+
+    /// The pause before a restart grows only while the message that has failed is still first. So later messages do not pay for it.
+    async fn fail(&mut self, shadow: Option<&ShadowKey>, cause: String) -> String {
+        let entry = &self.context.entry;
+        let is_out_of_the_way = if let Some(key) = shadow {
+            let failure = (self.offered_delta.take(), cause.clone());
+            let was_due = entry.failed_deltas.lock().note_failure(key, failure, Instant::now());
+            self.inbox.acknowledge().await;
+            // An actor that changes its own delta would otherwise restart in a tight loop.
+            was_due
+        } else {
+            self.inbox.fail(&cause).await;
+            self.inbox.attempts() == 0
+        };
+        if is_out_of_the_way {
+            self.context.actors.forgive(&entry.name);
+        }
+        cause
     }
 
     async fn offer(&mut self, message: &Message) -> Result<(), BoxError> {
@@ -149,14 +184,17 @@ impl<A: Actor> Running<A> {
     async fn offer_delta(&mut self, key: &ShadowKey, notice: &Message) -> Result<(), BoxError> {
         let shadow = Shadow { client: &self.context, key: key.clone() };
         let noticed = ShadowState::of_notice(notice).map_err(unfit)?;
-        let (noticed_version, present) = (noticed.version, shadow.state_or_notice(noticed).await);
+        let present = shadow.state_or_notice(noticed).await;
         let Some(delta) = shadow.delta_of(&present) else { return Ok(()) };
+        let failed_deltas = &self.context.entry.failed_deltas;
         if self.left_deltas.get(key) == Some(&present)
-            || self.inbox.has_later_notice(key, noticed_version, present.version)
+            || failed_deltas.lock().is_paused(key, &present.delta)
         {
             return Ok(());
         }
+        self.offered_delta = present.delta.clone();
         self.actor.handle_delta(delta, &self.context).await?;
+        failed_deltas.lock().remove(key);
         match shadow.get().await {
             Ok(Some(left)) if left.delta == present.delta => {
                 self.left_deltas.insert(key.clone(), left)
@@ -164,6 +202,13 @@ impl<A: Actor> Running<A> {
             _ => self.left_deltas.remove(key),
         };
         Ok(())
+    }
+}
+
+async fn wait_until(due: Option<Instant>) {
+    match due {
+        Some(due) => sleep_until(due).await,
+        None => pending().await,
     }
 }
 

@@ -11,6 +11,7 @@
 mod attempts;
 mod context;
 mod entry;
+mod failed_deltas;
 mod inbox;
 mod life;
 mod mailbox;

@@ -22,6 +22,7 @@ pub(super) async fn find(client: &Client, entries: &[Arc<Entry>]) -> Vec<ListedP
     let of_entry =
         |entry: &Arc<Entry>| [closed_mailbox(entry), slow_call(entry), failed_timer(entry)];
     let mut found: Vec<_> = entries.iter().flat_map(of_entry).flatten().collect();
+    found.extend(entries.iter().filter_map(|entry| failed_delta(entry)));
     for session in sessions.iter().filter(|session| session.queued > 0 && !session.connected) {
         let (id, count) = (&*session.client_id, session.queued);
         let messages =
@@ -64,6 +65,14 @@ fn failed_timer(entry: &Entry) -> Option<ListedProblem> {
     let (timer, cause) = entry.failed_timer.lock().clone()?;
     let cause = format!("has failed at its timer {timer:?}: {cause}");
     let remedy = "remove the cause; the next success of the timer ends this problem";
+    Some(problem(Level::Warning, SUBJECT, format!("actor {}", entry.name), cause, remedy))
+}
+
+fn failed_delta(entry: &Entry) -> Option<ListedProblem> {
+    let failed = entry.failed_deltas.lock();
+    let (key, cause) = failed.causes().next()?;
+    let cause = format!("has failed at the delta of {:?}: {cause}", key.thing);
+    let remedy = "remove the cause, or change the desired state; the actor tries again by itself";
     Some(problem(Level::Warning, SUBJECT, format!("actor {}", entry.name), cause, remedy))
 }
 

@@ -14,7 +14,7 @@ use outpost_actors::ports::ACTOR_CLIENTS;
 use outpost_actors::shard::ActorInfo;
 use outpost_actors::tree::{ChildSpec, Life, TaskGroup, TreeMsg};
 use outpost_node::config::LiveConfig;
-use outpost_node::feature::{Context, Feature};
+use outpost_node::feature::{APPLICATION, Context, Feature};
 use outpost_problems::ListedProblem;
 use outpost_store::disk::DiskStore;
 use parking_lot::Mutex;
@@ -39,7 +39,7 @@ const START_WAIT: Duration = Duration::from_secs(5);
 const NAME_BYTES_MAX: usize = 128;
 
 /// The role in `outpost actors`.
-const ROLE: &str = "application";
+const ROLE: &str = APPLICATION;
 
 type Begin =
     dyn Fn(Arc<Actors>, Arc<Entry>) -> BoxFuture<'static, Result<Life, String>> + Send + Sync;
@@ -195,6 +195,11 @@ impl Actors {
             entries.as_mut().map(|all| all.remove(&entry.name));
             self.tell_tree(TreeMsg::Remove(ROLE, entry.name.clone()));
         }
+    }
+
+    /// The message at which the actor has failed is out of the way.
+    pub(super) fn forgive(&self, name: &str) {
+        self.tell_tree(TreeMsg::Forgive(ROLE, name.to_owned()));
     }
 
     fn tell_tree(&self, message: TreeMsg) {
