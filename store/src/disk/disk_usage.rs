@@ -102,15 +102,25 @@ impl DiskUsage {
         self.journal_bytes > CHECKPOINT_FROM_BYTES
     }
 
+    /// Whether the journal has grown by half of its limit while the engine's threads were to move its rows. Writes must then wait for
+    /// these threads, or a busy machine would fill its disk with the journal.
+    pub(super) fn is_overlong(&self) -> bool {
+        let limit = self.journal_bytes_max;
+        self.is_long() && self.journal_bytes - limit > (limit / 2).max(JOURNAL_BYTES_MIN)
+    }
+
+    /// Whether the journal is above a limit that the engine does not keep by itself.
+    pub(super) fn is_long(&self) -> bool {
+        self.journal_bytes > self.journal_bytes_max && self.journal_bytes_max < JOURNAL_BYTES_ENGINE
+    }
+
     /// Checks the journal. Returns a batch number when all earlier batches are in tables and the journal may start
     /// there.
     pub(super) fn tend_journal(&mut self, engine: &Engine) -> fjall::Result<Option<u64>> {
         if self.moving.is_some() {
             return Ok(if engine.is_moved() { self.moving.take() } else { None });
         }
-        let limit = self.journal_bytes_max;
-        let is_long = self.journal_bytes > limit && limit < JOURNAL_BYTES_ENGINE;
-        if is_long || self.is_renewal_due || engine.keeps_old_journals()? {
+        if self.is_long() || self.is_renewal_due || engine.keeps_old_journals()? {
             self.moving = Some(engine.move_to_tables()?);
         }
         Ok(None)

@@ -117,6 +117,10 @@ impl<'a> Recovery<'a> {
         if std::mem::take(&mut self.broken) {
             self.looked = None;
             self.low = false;
+            // Otherwise each opening between two failures would add a write to the journal.
+            if self.disk_usage.is_overlong() {
+                self.tend_files();
+            }
             if !self.look_at_space() {
                 self.writer.resume();
             }
@@ -198,7 +202,8 @@ impl<'a> Recovery<'a> {
 
     /// Only work that frees space or repairs a table may use the file of the reserve.
     fn lend_for_deletions(&mut self) -> bool {
-        let is_needed = self.writer.last_freeing() > self.freed || !self.searches.found.is_empty();
+        let frees_space = self.writer.last_freeing() > self.freed || self.disk_usage.is_long();
+        let is_needed = frees_space || !self.searches.found.is_empty();
         is_needed && self.reserve_file.lend()
     }
 
@@ -234,9 +239,13 @@ impl<'a> Recovery<'a> {
             tracing::warn!(%error, "the store keeps its packs; earlier releases cannot open it");
             return;
         }
-        if !self.disk_usage.is_slow_to_replay() {
-            return;
+        if self.disk_usage.is_slow_to_replay() {
+            self.empty_journal();
         }
+    }
+
+    /// Waits until all rows are in tables, and begins a new journal.
+    fn empty_journal(&mut self) {
         if let Some(Ok(number)) = self.with_engine(|_, engine| engine.flush()) {
             self.begin_journal_at(number);
         }
@@ -247,6 +256,10 @@ impl<'a> Recovery<'a> {
     fn tend_files(&mut self) {
         let writer = self.writer;
         let Some(_no_copy) = writer.copying.tending.try_lock() else { return };
+        if self.disk_usage.is_overlong() {
+            self.reclaim.wait();
+            return self.empty_journal();
+        }
         // The reserve stays free, so that a compaction refuses no client.
         let kept = self.reserve.saturating_sub(self.reserve_file.held_bytes());
         let free = || free_bytes(&writer.path).unwrap_or(0).saturating_sub(kept);
