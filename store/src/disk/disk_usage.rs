@@ -48,6 +48,10 @@ const PACK_SHARE: u64 = 4;
 /// A longer journal is emptied when the store closes.
 const CHECKPOINT_FROM_BYTES: u64 = 4 * 1024 * 1024;
 
+/// What the engine's threads may write at once when they get a core: the waiting memtables, and compactions, whose old tables stay
+/// for a while. Lower: a busy machine fills a small disk with replaced rows; higher: a nearly full disk is compacted more often.
+const BURST_BYTES: u64 = 24 * 1024 * 1024;
+
 /// First pause between attempts to free space. Lower: wears out a full flash card; higher: clients are refused for
 /// longer than needed.
 const MAKE_ROOM_PAUSE: Duration = Duration::from_secs(1);
@@ -126,10 +130,11 @@ impl DiskUsage {
         Ok(None)
     }
 
-    /// Whether freeing space is worth an attempt: rows have changed, and the last attempt was a while ago or the changes are about
-    /// to use up the `free` bytes.
-    pub(super) fn is_worth_trying(&mut self, free: u64) -> bool {
-        let is_due = Instant::now() >= self.next_attempt || self.changed_bytes >= free / 2;
+    /// Whether freeing space is worth an attempt. While the disk `is_short` of its reserve, an attempt follows each pause in which
+    /// rows have changed. Before that, only changes that are about to use up the `free` bytes bring one.
+    pub(super) fn is_worth_trying(&mut self, free: u64, is_short: bool) -> bool {
+        let is_filling = (is_short || free < BURST_BYTES) && self.changed_bytes >= free / 2;
+        let is_due = is_filling || (is_short && Instant::now() >= self.next_attempt);
         let is_time = self.is_changed && is_due;
         if is_time {
             (self.is_changed, self.changed_bytes) = (false, 0);
@@ -231,4 +236,38 @@ pub(super) fn reserve_bytes(path: &Path, reserve_bytes: u64) -> u64 {
 pub fn own_bytes(path: &Path, reserve: u64) -> u64 {
     let share = total_bytes(path).map_or(u64::MAX, |total| total / JOURNAL_SHARE);
     reserve_bytes(path, reserve) + share.clamp(JOURNAL_BYTES_MIN, JOURNAL_BYTES_ENGINE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1 << 20;
+
+    fn after(megabytes: u64) -> DiskUsage {
+        let options = Options { journal_bytes_max: Some(4 * MB), ..Options::default() };
+        let mut usage = DiskUsage::new(Path::new("."), &options, 0);
+        usage.wrote((megabytes * MB) as usize);
+        usage
+    }
+
+    #[test]
+    fn room_is_made_before_a_burst_of_the_engine_could_reach_the_reserve() {
+        let mut usage = after(10);
+        assert!(!usage.is_worth_trying(22 * MB, false));
+        assert!(usage.is_worth_trying(20 * MB, false));
+        assert!(!usage.is_worth_trying(20 * MB, false), "nothing was written since");
+        assert!(!after(1_000).is_worth_trying(BURST_BYTES, false));
+    }
+
+    #[test]
+    fn a_trickle_brings_a_compaction_only_below_the_reserve() {
+        assert!(!after(1).is_worth_trying(10 * MB, false));
+        assert!(after(1).is_worth_trying(10 * MB, true));
+    }
+
+    #[test]
+    fn writes_wait_for_a_journal_above_one_and_a_half_times_its_limit() {
+        assert_eq!([4, 6, 7].map(|megabytes| after(megabytes).is_overlong()), [false, false, true]);
+    }
 }

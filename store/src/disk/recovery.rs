@@ -164,10 +164,11 @@ impl<'a> Recovery<'a> {
         // A stall ends a little above the reserve, so that it does not flap with each table.
         let enough = if self.low { reserve + reserve / 8 } else { reserve };
         let usable = free - self.reserve_file.held_bytes();
-        let is_short = free < enough.max(ROOM_BYTES_MIN) && usable >= REOPEN_BYTES_MIN;
+        let is_short = free < enough.max(ROOM_BYTES_MIN);
         // More deletions are likely to follow these.
         let is_freeing = self.writer.last_freeing() > self.freed;
-        if is_short && !self.reclaim.is_running() && self.disk_usage.is_worth_trying(usable) {
+        let is_urgent = is_short && !self.reclaim.is_running();
+        if usable >= REOPEN_BYTES_MIN && self.disk_usage.is_worth_trying(usable, is_urgent) {
             self.make_room();
             let before = free;
             free = self.room_bytes().unwrap_or(before);
@@ -210,6 +211,7 @@ impl<'a> Recovery<'a> {
     /// Drops replaced and deleted rows, and quarantined pieces.
     fn make_room(&mut self) {
         let path = &self.writer.path;
+        self.reclaim.wait();
         self.freed = self.writer.synced();
         quarantine::drop_pieces(path);
         while self.drop_dead_tables() {}
@@ -340,6 +342,10 @@ impl<'a> Recovery<'a> {
         self.close(full);
         if again || full {
             self.rest()?;
+        }
+        // There may be room to open the engine, but not for the tables that would end the journal.
+        if again && self.disk_usage.is_long() {
+            self.reserve_file.lend();
         }
         loop {
             self.wait_for_disk()?;
