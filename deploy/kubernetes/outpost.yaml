@@ -8,7 +8,7 @@ metadata:
   labels:
     app.kubernetes.io/name: outpost
     app.kubernetes.io/instance: outpost
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -23,7 +23,7 @@ metadata:
   labels:
     app.kubernetes.io/name: outpost
     app.kubernetes.io/instance: outpost
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
 data:
   outpost.toml: |
     [listen.mqtt]
@@ -86,7 +86,7 @@ metadata:
   labels:
     app.kubernetes.io/name: outpost
     app.kubernetes.io/instance: outpost
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   selector:
     app.kubernetes.io/name: outpost
@@ -103,7 +103,7 @@ metadata:
   labels:
     app.kubernetes.io/name: outpost
     app.kubernetes.io/instance: outpost
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   selector:
     app.kubernetes.io/name: outpost
@@ -117,7 +117,7 @@ metadata:
   labels:
     app.kubernetes.io/name: outpost
     app.kubernetes.io/instance: outpost
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   selector:
     app.kubernetes.io/name: outpost
@@ -134,7 +134,7 @@ metadata:
   labels:
     app.kubernetes.io/name: outpost
     app.kubernetes.io/instance: outpost
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   serviceName: outpost-peers
   replicas: 3
@@ -149,7 +149,7 @@ spec:
       labels:
         app.kubernetes.io/name: outpost
         app.kubernetes.io/instance: outpost
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
       annotations:
         kubectl.kubernetes.io/default-container: outpost
         checksum/config: "413384fef779881a6132d88a02ce3f4704c397fb5671c7f6fab13f4193b20dfc"
@@ -174,7 +174,7 @@ spec:
               app.kubernetes.io/name: outpost
       containers:
         - name: outpost
-          image: "outpost:0.2.0"
+          image: "outpost:0.3.0"
           imagePullPolicy: IfNotPresent
           resources:
             limits:

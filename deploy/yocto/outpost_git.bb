@@ -7,7 +7,7 @@ LIC_FILES_CHKSUM = "\
     file://LICENSE-APACHE;md5=a335836eeb21f52c588b3603d8d556a5 \
     file://LICENSE-MIT;md5=cb4e7324ccc3bed2406dc782c8d3d8ed \
 "
-PV = "0.2.0+git"
+PV = "0.3.0+git"
 
 SRC_URI = "${OUTPOST_GIT}"
 SRCREV = "${OUTPOST_COMMIT}"

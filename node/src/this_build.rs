@@ -16,7 +16,7 @@ pub fn commit() -> Option<&'static str> {
     COMMIT.get().copied().filter(|commit| !commit.is_empty())
 }
 
-/// The version of this program with its commit, for example `0.2.0 (1a2b3c4d)`.
+/// The version of this program with its commit, for example `0.3.0 (1a2b3c4d)`.
 pub fn long_version() -> &'static str {
     static TEXT: OnceLock<String> = OnceLock::new();
     TEXT.get_or_init(|| with_commit(env!("CARGO_PKG_VERSION"), commit()))
