@@ -22,7 +22,8 @@ section! {
         pub login_url: String = String::new(), if Required;
         /// Address for questions about topics. Left out: the `acl` of an EMQX login decides, and then the access rules.
         pub access_url: Option<String> = None;
-        /// `go-auth`: address that names superusers, who may use all topics. Left out: there are none.
+        /// `go-auth`: address that names superusers, who may use all topics except `$CONTROL`, and only read `$SYS`. Left out: there
+        /// are none.
         pub superuser_url: Option<String> = None;
         /// Method of the requests. `GET` sends the fields, also the password, in the query.
         pub method: ServiceMethod = ServiceMethod::Post;

@@ -9,7 +9,7 @@ use super::{Device, Effect};
 use crate::format::{self, SENML_CBOR, SENML_JSON, Source, TEXT, TLV};
 use crate::{Kind, Leaves, Path, Record, command, tree};
 
-/// Values of one LwM2M device in its shadow. Further ones appear only in events.
+/// Values of one LwM2M device in its shadow. Further ones appear only in events, and a Send with such a value gets 4.13.
 const DEVICE_VALUES_MAX: usize = 4_096;
 
 /// SenML times from here on count since 1970, and smaller ones from now (RFC 8428, §4.5.3).
