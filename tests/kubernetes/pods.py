@@ -66,6 +66,8 @@ class Stories:
         Path("keys/listener-ca.pem").rename("listener-ca.pem")
         run("kubectl create secret generic outpost-keys --from-file=keys")
         run("kubectl create secret generic outpost-users --from-file=users.toml")
+        # The guest has only the program under test, so that program also runs under the released manifest.
+        self.guest.run(f"ctr --namespace k8s.io images tag {image_of(MANIFEST)} {image_of(RELEASED)}")
         self.show(f"kubectl apply -f {RELEASED}")
         self.wait_for_members(3)
         traffic = Traffic("outpost.default.svc", Path("admin.password").read_text().strip(), Path("pki/ca.pem"))
@@ -232,6 +234,12 @@ class Stories:
         output = run(command)
         self.guest.log.write(output)
         return output
+
+
+def image_of(manifest: Path) -> str:
+    """The name that containerd has for the one image of a manifest."""
+    (image,) = re.findall(r'^ +image: "?([^"\s]+)', manifest.read_text(), re.MULTILINE)
+    return f"docker.io/library/{image}"
 
 
 def members() -> list[control_plane.Json]:
