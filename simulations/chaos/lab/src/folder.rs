@@ -25,7 +25,11 @@ pub struct Folder {
 
 impl Folder {
     pub fn new(keep: bool) -> Result<Self, String> {
-        let mut folder = Self::create().map_err(|why| {
+        Self::below(&std::env::temp_dir(), keep)
+    }
+
+    pub fn below(parent: &Path, keep: bool) -> Result<Self, String> {
+        let mut folder = Self::create(parent).map_err(|why| {
             format!("cannot make a temporary folder: {why}; TMPDIR names another place")
         })?;
         if keep {
@@ -34,11 +38,11 @@ impl Folder {
         Ok(folder)
     }
 
-    fn create() -> io::Result<Self> {
+    fn create(parent: &Path) -> io::Result<Self> {
         let folder = tempfile::Builder::new()
             .prefix("outpost-lab-")
             .permissions(Permissions::from_mode(0o700))
-            .tempdir()?;
+            .tempdir_in(parent)?;
         let (reader, pipe) = io::pipe()?;
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", JANITOR, "outpost-lab"]).arg(folder.path()).process_group(0);

@@ -4,7 +4,7 @@ pub mod cable;
 pub mod clients;
 pub mod folder;
 pub mod inject;
-mod ports;
+pub mod ports;
 pub mod rig;
 pub mod settings;
 pub mod site;

@@ -1,0 +1,80 @@
+//! The kinds of disturbed runs, and which of them are switched on.
+
+use crate::part::Part;
+use crate::part::Switch::{self, Needs, On};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Disturbance {
+    /// A second calm node, which tests the lab and the judge.
+    Calm,
+    Restart,
+    /// A kill and a new boot. The clock is then right, stands at the cut, is far behind, or is in 1970.
+    PowerCut,
+    /// A step of the clock of a running node, and its correction.
+    WrongClock,
+    /// A lone node boots with the time of its power cut, and chrony sets the clock before the sink's server is back.
+    StoppedClock,
+    Freeze,
+    Cut,
+    /// Restarts, power cuts, wrong clocks, freezes and cuts in one run.
+    Mixed,
+    /// One gateway publishes for all sensors.
+    OneConnection,
+    /// The site is a leaf with `--alike`, and restarts.
+    Alike,
+    /// The devices are spread over two members.
+    Members,
+    /// The rules have `--once`, and members restart.
+    Once,
+    /// Each reading reaches one of two members, on a new connection.
+    Balancer,
+    /// A member is cut off or dies, and its devices move to the other member.
+    Move,
+    /// A spare with an empty disk replaces the gateway.
+    Replace,
+}
+
+pub const DISTURBANCES: [(Disturbance, &str, Switch); 15] = [
+    (Disturbance::Calm, "calm", On),
+    (Disturbance::Restart, "restart", On),
+    (Disturbance::PowerCut, "power-cut", On),
+    (Disturbance::WrongClock, "wrong-clock", On),
+    (Disturbance::StoppedClock, "stopped-clock", On),
+    (Disturbance::Freeze, "freeze", On),
+    (Disturbance::Cut, "cut", On),
+    (Disturbance::Mixed, "mixed", On),
+    (Disturbance::OneConnection, "one-connection", Needs("a series belongs to its topic")),
+    (Disturbance::Alike, "alike", Needs("a mount point changes no result")),
+    (Disturbance::Members, "members", Needs("a rule acts once in a cluster")),
+    (Disturbance::Once, "once", Needs("the state of a rule outlasts a change of its runner")),
+    (Disturbance::Balancer, "balancer", Needs("members share what they learn about a device")),
+    (Disturbance::Move, "move", Needs("the state of a device follows the device")),
+    (Disturbance::Replace, "replace", Needs("a spare learns the state of the site's jobs")),
+];
+
+impl Disturbance {
+    pub fn name(self) -> &'static str {
+        DISTURBANCES.iter().find(|(own, ..)| *own == self).expect("the table has each one").1
+    }
+
+    pub fn named(name: &str) -> Option<Self> {
+        DISTURBANCES.iter().find(|(_, own, _)| *own == name).map(|(own, ..)| *own)
+    }
+
+    pub fn switched_on() -> Vec<Self> {
+        DISTURBANCES.iter().filter(|(.., switch)| *switch == On).map(|(own, ..)| *own).collect()
+    }
+
+    /// Whether any node could get this part right under the disturbance.
+    pub fn can_test(self, part: Part) -> bool {
+        match self {
+            // The node has no reason to doubt its clock. It can only correct the rows that still wait.
+            Self::StoppedClock => part == Part::Rows,
+            // Alarms of the sensors behind a gateway depend on that gateway.
+            Self::OneConnection => part != Part::Alarms,
+            // The spare has none of the old disk: no history, no queue, no state of rules.
+            Self::Replace => matches!(part, Part::Shadows | Part::Jobs),
+            _ => true,
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The parts of the world, and which of them are switched on.
+
+use std::collections::BTreeSet;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    Rows,
+    Polls,
+    Windows,
+    Holds,
+    Ticks,
+    Alarms,
+    History,
+    Relay,
+    Interlock,
+    Tank,
+    Probe,
+    Means,
+    Shadows,
+    Jobs,
+    Flapping,
+    NodeAlarms,
+    Presence,
+}
+
+pub type Parts = BTreeSet<Part>;
+
+/// Whether a part or a disturbance runs when the command names none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Switch {
+    On,
+    /// The text says what the node must do first.
+    Needs(&'static str),
+}
+
+use Switch::{Needs, On};
+
+pub const PARTS: [(Part, &str, Switch); 17] = [
+    (Part::Rows, "rows", On),
+    (Part::Polls, "polls", On),
+    (Part::Windows, "windows", On),
+    (Part::Holds, "holds", On),
+    (Part::Ticks, "ticks", On),
+    (Part::Alarms, "alarms", On),
+    (Part::History, "history", On),
+    (Part::Relay, "relay", Needs("a rule sets its output again after a restart")),
+    (Part::Interlock, "interlock", Needs("a rule reads the live value of another unit")),
+    (Part::Tank, "tank", Needs("a lost command is repeated or listed as a problem")),
+    (Part::Probe, "probe", Needs("a failed value switches nothing on")),
+    (Part::Means, "means", Needs("the mean of a wired value is right under each disturbance")),
+    (Part::Shadows, "shadows", Needs("a cleared value still outranks an older write")),
+    (Part::Jobs, "jobs", Needs("a job runs once, on the devices that it had at its creation")),
+    (Part::Flapping, "flapping", Needs("a device that has dropped out often still dies as down")),
+    (Part::NodeAlarms, "node-alarms", Needs("the alarm of a member lasts until its return")),
+    (Part::Presence, "presence", Needs("a late will is corrected in sinks too")),
+];
+
+impl Part {
+    pub fn name(self) -> &'static str {
+        PARTS.iter().find(|(part, ..)| *part == self).expect("the table has each part").1
+    }
+
+    pub fn named(name: &str) -> Option<Self> {
+        PARTS.iter().find(|(_, own, _)| *own == name).map(|(part, ..)| *part)
+    }
+
+    pub fn switched_on() -> Parts {
+        PARTS.iter().filter(|(.., switch)| *switch == On).map(|(part, ..)| *part).collect()
+    }
+}

@@ -1,0 +1,213 @@
+//! The nodes of a run and its faults, drawn from the seed. Faults aim at hold times, silences and midnight.
+
+use outpost_chaos::dice::Dice;
+
+use crate::disturbance::Disturbance;
+use crate::names;
+use crate::part::Part;
+use crate::time::{DAY, HOUR, MINUTE, Ms, SECOND, Span, draw, pick};
+use crate::world::{CYCLE, HOLD, World, cycle};
+
+/// The place of the node with the devices, and of the hub or the second member.
+pub const SITE: usize = 0;
+pub const CLOUD: usize = 1;
+
+/// The longest time for which a node is down or frozen. The world's pauses between episodes are longer.
+const DOWNTIME_MAX: Ms = 90 * SECOND;
+/// The calm time between two faults.
+const REST: Ms = MINUTE;
+
+#[derive(Debug, Clone)]
+pub struct Plan {
+    pub disturbance: Disturbance,
+    pub layout: Layout,
+    /// Whether systemd-timesyncd keeps the site's clock. It always keeps the cloud's.
+    pub has_timesyncd: bool,
+    /// Ordered by their start.
+    pub faults: Vec<Fault>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Layout {
+    Lone,
+    /// The site is a leaf, and the sink is at its hub.
+    Leaf,
+    /// Two members, each with the sink.
+    Members,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fault {
+    pub node: usize,
+    pub harm: Harm,
+    pub span: Span,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Harm {
+    Restart,
+    PowerCut,
+    Freeze,
+    /// The node has no link. A lone node cannot reach the sink's server.
+    Cut,
+    /// The wall clock is off by so much. At the end it is set right, unless the node must take its hub's time.
+    WrongClock {
+        by: Ms,
+        is_set_right: bool,
+    },
+    /// The node is killed, and a spare joins under its name.
+    Replace,
+}
+
+impl Harm {
+    pub fn stops_node(self) -> bool {
+        matches!(self, Self::Restart | Self::PowerCut | Self::Freeze | Self::Replace)
+    }
+}
+
+impl Plan {
+    pub fn new(world: &World, disturbance: Disturbance) -> Self {
+        let dice = &mut Dice::new(world.seed ^ ((disturbance as u64 + 1) << 48));
+        let layout = layout_for(disturbance, dice);
+        let has_timesyncd = match (disturbance, layout) {
+            (Disturbance::StoppedClock, _) | (_, Layout::Leaf) => false,
+            (Disturbance::Calm, _) | (_, Layout::Members) => true,
+            (_, Layout::Lone) => dice.below(2) == 0,
+        };
+        let mut plan = Self { disturbance, layout, has_timesyncd, faults: Vec::new() };
+        let room = Span { from: 90 * SECOND, until: world.length - MINUTE };
+        // The devices move only once.
+        let most = if disturbance == Disturbance::Move { 1 } else { world.length / (2 * MINUTE) };
+        for aim in aims(world, dice) {
+            let faults = plan.draw_faults(world, aim, dice);
+            let is_free = |new: &Fault| {
+                let is_inside = room.has(new.span.from) && room.has(new.span.until);
+                let near = new.span.widened(REST, REST);
+                is_inside && !plan.faults.iter().any(|old| old.span.overlaps(near))
+            };
+            let has_room = (plan.faults.len() as i64) < most;
+            if has_room && faults.iter().all(is_free) {
+                plan.faults.extend(faults);
+            }
+        }
+        plan.faults.sort_by_key(|fault| fault.span.from);
+        plan
+    }
+
+    pub fn node_names(&self) -> &'static [&'static str] {
+        if self.layout == Layout::Lone { &[names::SITE] } else { &[names::SITE, "cloud"] }
+    }
+
+    /// Whether a fault keeps a node with devices from reading them.
+    pub fn is_gap(&self, fault: &Fault) -> bool {
+        fault.harm.stops_node() && (fault.node == SITE || self.layout == Layout::Members)
+    }
+
+    /// Faults that belong together, and that last over `aim`.
+    fn draw_faults(&self, world: &World, aim: Ms, dice: &mut Dice) -> Vec<Fault> {
+        use Disturbance as D;
+        let length = draw(dice, 10 * SECOND, DOWNTIME_MAX);
+        let span = Span::lasting(aim - draw(dice, 0, length), length);
+        let long = Span::lasting(span.from, length.max(50 * SECOND));
+        let hits_cloud = self.layout != Layout::Lone && dice.below(4) == 0;
+        let node = if hits_cloud { CLOUD } else { SITE };
+        let mut kinds = vec![D::Restart, D::PowerCut, D::PowerCut, D::WrongClock, D::Freeze];
+        kinds.extend((self.layout == Layout::Leaf).then_some(D::Cut));
+        let kind = if self.disturbance == D::Mixed { pick(dice, &kinds) } else { self.disturbance };
+        let one = |node, harm, span| vec![Fault { node, harm, span }];
+        match kind {
+            D::Calm | D::Mixed | D::OneConnection | D::Members | D::Balancer => Vec::new(),
+            D::Restart | D::Alike | D::Once => one(node, Harm::Restart, span),
+            D::Freeze => one(node, Harm::Freeze, span),
+            D::Cut => one(SITE, Harm::Cut, span.widened(length / 2, length / 2)),
+            D::PowerCut if hits_cloud || dice.below(5) == 0 => one(node, Harm::PowerCut, span),
+            D::PowerCut => {
+                // Only a leaf doubts a clock that has stood still. See `StoppedClock` for the lone node.
+                let mut errors = vec![-world.date(long.until), -90 * DAY, -3 * HOUR, -HOUR / 2];
+                errors.extend((self.layout == Layout::Leaf).then_some(0));
+                let by = pick(dice, &errors) - long.length();
+                self.wrong_boot(long, by.max(-world.date(long.until)), dice)
+            }
+            D::StoppedClock => self.wrong_boot(long, -long.length(), dice),
+            D::WrongClock => self.wrong_step(span, dice),
+            D::Move => one(CLOUD, pick(dice, &[Harm::Cut, Harm::PowerCut]), long),
+            D::Replace => one(SITE, Harm::Replace, span),
+        }
+    }
+
+    fn wrong_boot(&self, down: Span, by: Ms, dice: &mut Dice) -> Vec<Fault> {
+        let wrong = Span::lasting(down.until, draw(dice, 10 * SECOND, 100 * SECOND));
+        let is_set_right = self.layout != Layout::Leaf;
+        let mut faults = vec![
+            Fault { node: SITE, harm: Harm::PowerCut, span: down },
+            Fault { node: SITE, harm: Harm::WrongClock { by, is_set_right }, span: wrong },
+        ];
+        let is_stopped = self.disturbance == Disturbance::StoppedClock;
+        if is_stopped || (self.layout == Layout::Leaf && dice.below(4) > 0) {
+            let until = wrong.until + if is_stopped { 10 * SECOND } else { 0 };
+            faults.push(Fault { node: SITE, harm: Harm::Cut, span: Span { until, ..down } });
+        }
+        faults
+    }
+
+    fn wrong_step(&self, span: Span, dice: &mut Dice) -> Vec<Fault> {
+        let size = pick(dice, &[2 * MINUTE, HOUR / 2, 3 * HOUR, 90 * DAY]) + draw(dice, 0, MINUTE);
+        // Without timesyncd, a lone node cannot tell a wrong step forward from chrony's correction.
+        let may_go_ahead = self.has_timesyncd || self.layout == Layout::Leaf;
+        let by = if may_go_ahead && dice.below(2) == 0 { size } else { -size };
+        let harm = Harm::WrongClock { by, is_set_right: true };
+        let mut faults = vec![Fault { node: SITE, harm, span }];
+        if self.layout == Layout::Leaf && dice.below(2) == 0 {
+            let span = span.widened(20 * SECOND, 10 * SECOND);
+            faults.push(Fault { node: SITE, harm: Harm::Cut, span });
+        }
+        faults
+    }
+}
+
+fn layout_for(disturbance: Disturbance, dice: &mut Dice) -> Layout {
+    use Disturbance as D;
+    match disturbance {
+        D::Calm | D::StoppedClock | D::OneConnection => Layout::Lone,
+        D::Cut | D::Alike | D::Replace => Layout::Leaf,
+        D::Members | D::Once | D::Balancer | D::Move => Layout::Members,
+        D::Restart | D::PowerCut | D::WrongClock | D::Freeze | D::Mixed => {
+            pick(dice, &[Layout::Lone, Layout::Leaf, Layout::Leaf])
+        }
+    }
+}
+
+/// Moments at which a node waits for something, in a random order.
+fn aims(world: &World, dice: &mut Dice) -> Vec<Ms> {
+    let mut aims = vec![world.midnight - 40 * SECOND, world.midnight, world.midnight];
+    for device in &world.devices {
+        let starts = device.episodes.iter().map(|episode| episode.from).chain(device.dies);
+        for start in starts.filter(|start| *start > 0) {
+            aims.push(start + draw(dice, 30 * SECOND, HOLD));
+        }
+    }
+    if world.has(Part::Shadows) {
+        aims.extend(world.in_each_cycle(cycle::ORDERS).map(|span| span.from.midpoint(span.until)));
+    }
+    aims.extend(world.span().every(CYCLE).map(|start| start + draw(dice, 0, CYCLE)));
+    aims.sort_by_cached_key(|_| dice.next_u64());
+    aims
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::world::LENGTH_MIN;
+
+    #[test]
+    fn each_seed_has_a_fault_and_an_episode_that_outlasts_the_hold_time() {
+        use Disturbance as D;
+        for seed in 0..300 {
+            let world = World::new(seed, Part::switched_on(), LENGTH_MIN);
+            assert!(world.devices[0].episodes.iter().any(|it| it.length() > 2 * HOLD), "{seed}");
+            for kind in [D::Restart, D::PowerCut, D::WrongClock, D::Freeze, D::Cut, D::Mixed] {
+                assert!(!Plan::new(&world, kind).faults.is_empty(), "{seed} {kind:?}");
+            }
+        }
+    }
+}
