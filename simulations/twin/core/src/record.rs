@@ -70,6 +70,11 @@ impl Row {
 }
 
 impl Problem {
+    /// Whether it shows a device as down or degraded. That says nothing about an alarm that has not come.
+    pub fn is_state_of_device(&self) -> bool {
+        self.text.contains("down (") || self.text.contains("degraded (")
+    }
+
     pub fn names(&self, name: &str) -> bool {
         let mut words = self.text.split(|it: char| !it.is_alphanumeric() && it != '-');
         words.any(|word| word == name)

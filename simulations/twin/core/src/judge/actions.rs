@@ -83,7 +83,7 @@ impl Case<'_> {
         let candidates = open.iter().copied().filter(|place| is_caused(&dues[*place]));
         let is_on_time = |place: &usize| {
             let due = &dues[*place];
-            seen.at <= self.deadline(series, due, self.due_at(series, *place, due))
+            self.excuse_for_delay(series, due, self.due_at(series, *place, due), seen.at).is_some()
         };
         let is_owed = |place: &usize| self.excuse_of(series, *place, &dues[*place]).is_none();
         let on_time = candidates.clone().filter(is_on_time);
@@ -110,9 +110,27 @@ impl Case<'_> {
         } else if at <= due_at + margin {
             self.agree();
         } else {
-            let excuse = (at <= self.deadline(series, due, due_at)).then_some(Excuse::Delay);
-            self.differ(excuse, Flaw::Late, text);
+            self.differ(self.excuse_for_delay(series, due, due_at, at), Flaw::Late, text);
         }
+    }
+
+    fn excuse_for_delay(
+        &self,
+        series: &Series<'_>,
+        due: &Due,
+        due_at: Ms,
+        at: Ms,
+    ) -> Option<Excuse> {
+        if at <= self.deadline(series, due, due_at) {
+            return Some(Excuse::Delay);
+        }
+        let listed = self.overdue_until(series, due, due_at)?;
+        (at <= self.delayed(series, listed)).then_some(Excuse::Problem)
+    }
+
+    fn overdue_until(&self, series: &Series<'_>, due: &Due, due_at: Ms) -> Option<Ms> {
+        let end = self.end_of_wait(series, due, due_at);
+        self.listed_until(series.subjects, end).filter(|_| series.timing == Timing::Wait)
     }
 
     fn extra(&mut self, series: &Series<'_>, seen: Seen) {
@@ -131,16 +149,23 @@ impl Case<'_> {
     fn missing(&mut self, series: &Series<'_>, place: usize, due: &Due) {
         let due_at = self.due_at(series, place, due);
         let excuse = self.excuse_of(series, place, due);
-        let excuse = excuse.or_else(|| self.problem(series.subjects, due_at));
+        let is_prompt = series.timing != Timing::Wait;
+        let excuse = excuse.or(self.problem(series.subjects, due_at).filter(|_| is_prompt));
         self.differ(excuse, Flaw::Missing, || {
             format!("{}: the action that is due at {} never came", series.name, shown(due_at))
         });
     }
 
-    /// A wait that a gap has prolonged may outlast its cause.
     fn excuse_of(&self, series: &Series<'_>, place: usize, due: &Due) -> Option<Excuse> {
-        let end = self.end_of_wait(series, due, self.due_at(series, place, due));
-        let is_outlasted = series.timing == Timing::Wait && end >= due.cause.until;
-        due.if_missing.or(is_outlasted.then_some(Excuse::Delay))
+        due.if_missing.or_else(|| self.outlasted(series, due, self.due_at(series, place, due)))
+    }
+
+    /// A wait may outlast its cause, if a gap has prolonged it or a problem is listed.
+    pub(super) fn outlasted(&self, series: &Series<'_>, due: &Due, due_at: Ms) -> Option<Excuse> {
+        if series.timing == Timing::Wait && self.end_of_wait(series, due, due_at) >= due.cause.until
+        {
+            return Some(Excuse::Delay);
+        }
+        (self.overdue_until(series, due, due_at)? >= due.cause.until).then_some(Excuse::Problem)
     }
 }

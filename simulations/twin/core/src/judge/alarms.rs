@@ -23,7 +23,8 @@ impl<'a> Case<'a> {
         let is_watched = |it: &&Device| matches!(it.role, Role::Pressure | Role::Door | Role::Mote);
         for device in self.world.devices.iter().filter(is_watched) {
             let name = format!("alarms of {}", device.name);
-            let series = Series { timing: Timing::Wait, slack: PERIOD, ..prompt(name, &[SINK]) };
+            let subjects = [device.name, SINK];
+            let series = Series { timing: Timing::Wait, slack: PERIOD, ..prompt(name, &subjects) };
             let mut rows = self.alarms_of(device.name);
             rows.retain(|row| is_failing(row, "state") != is_failing(row, "was"));
             let seen = |row: &&Row| Seen { key: is_failing(row, "state").into(), at: row.arrived };
@@ -99,12 +100,13 @@ impl<'a> Case<'a> {
                 (!is_open).then_some(Excuse::Delay).filter(|_| self.gap(*episode).is_some());
             dues.push(Due::new(END, device.next_turn(episode.until), excuse));
         }
-        if let Some(death) = device.dies {
-            let cause = Span { from: death - PERIOD, until: self.world.length + TAIL };
-            let at = device.next_turn(death) - PERIOD + LOST;
-            dues.push(Due { key: BEGIN, at, cause, if_missing: None });
-        }
+        dues.extend(device.dies.map(|death| self.due_at_death(device, death)));
         dues
+    }
+
+    fn due_at_death(&self, device: &Device, death: Ms) -> Due {
+        let cause = Span { from: death - PERIOD, until: self.world.length + TAIL };
+        Due { key: BEGIN, at: device.next_turn(death) - PERIOD + LOST, cause, if_missing: None }
     }
 
     /// A dead device ends as down.
@@ -117,10 +119,11 @@ impl<'a> Case<'a> {
         if state.is_some_and(|state| state == "down") {
             return self.agree();
         }
-        let series = Series { timing: Timing::Wait, ..prompt(String::new(), &[]) };
-        let end = self.end_of_wait(&series, &Due::new(BEGIN, death, None), death + LOST);
-        let excuse = (end > self.world.length + TAIL).then_some(Excuse::Delay);
-        self.differ(excuse, Flaw::Missing, || {
+        let subjects = [device.name, SINK];
+        let series =
+            Series { timing: Timing::Wait, slack: PERIOD, ..prompt(String::new(), &subjects) };
+        let due = self.due_at_death(device, death);
+        self.differ(self.outlasted(&series, &due, due.at), Flaw::Missing, || {
             format!("{} died at {}, and its last alarm says {state:?}", device.name, shown(death))
         });
     }

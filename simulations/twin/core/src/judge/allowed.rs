@@ -31,14 +31,19 @@ pub enum Excuse {
     UncertainTime,
     /// 6. The partial windows and double ticks of a rule with `--once`, around a fault.
     Once,
-    /// `status` names the device, the rule or the sink within a minute.
+    /// `status` names the device, the rule or the sink within a minute. The end of a wait may be missing only while
+    /// the problem is listed.
     Problem,
 }
 
 impl Case<'_> {
     /// The latest time for an action that is due at `at`.
     pub(super) fn deadline(&self, series: &Series<'_>, due: &Due, at: Ms) -> Ms {
-        let mut deadline = self.end_of_wait(series, due, at);
+        self.delayed(series, self.end_of_wait(series, due, at))
+    }
+
+    /// The latest arrival of an action that a node takes by `deadline`.
+    pub(super) fn delayed(&self, series: &Series<'_>, mut deadline: Ms) -> Ms {
         for fault in self.plan.faults.iter().filter(|fault| self.is_on_path(series, fault)) {
             if fault.span.from <= deadline {
                 deadline = deadline.max(fault.span.until + RECOVERY + series.slack);
@@ -83,6 +88,29 @@ impl Case<'_> {
         let minute = Span::lasting(at, MINUTE).widened(STATUS_EVERY / 2, 0);
         let mut listed = self.record.problems.iter().filter(|problem| minute.has(problem.at));
         listed.any(|it| names.iter().any(|name| it.names(name))).then_some(Excuse::Problem)
+    }
+
+    /// For a wait that is overdue at `at`: the time until which each answer of `status` has named the subject.
+    /// The first must do so within a minute, and so must the first after each gap.
+    pub(super) fn listed_until(&self, names: &[&str], at: Ms) -> Option<Ms> {
+        let after_gaps = |mut limit: Ms, since: Ms| {
+            for gap in self.gaps().filter(|gap| gap.until > since) {
+                if gap.from <= limit {
+                    limit = limit.max(gap.until - RECOVERY + MINUTE);
+                }
+            }
+            limit
+        };
+        let mut until = None;
+        let mut limit = after_gaps(at + MINUTE, at);
+        for problem in self.record.problems.iter().filter(|it| it.at >= at - STATUS_EVERY) {
+            let is_named = names.iter().any(|name| problem.names(name));
+            if is_named && !problem.is_state_of_device() && problem.at <= limit {
+                limit = after_gaps(problem.at + STATUS_EVERY + IN_FLIGHT, problem.at);
+                until = Some(limit);
+            }
+        }
+        until
     }
 
     pub(super) fn has_wrong_clock(&self, at: Ms) -> bool {

@@ -176,6 +176,27 @@ fn alarms_have_the_sequence_and_the_times_of_the_world() {
 }
 
 #[test]
+fn an_alarm_may_wait_only_while_each_status_names_its_device() {
+    let trial = Trial::of(Part::Alarms);
+    let death = trial.world.with_role(Role::Mote).next().unwrap().dies.unwrap() / SECOND;
+    let mut late = trial.fault(SITE, Harm::Restart, death + 20, death + 40);
+    late.record.rows.retain(|row| row.payload["device"] != names::MOTE);
+    let never = late.clone();
+    let late = late.alarm(names::MOTE, death + 195, "down");
+    let listed = |trial: &Trial, times: &[i64], cause: &str| {
+        let text = format!("{}: {cause}", names::MOTE);
+        times.iter().fold(trial.clone(), |trial, at| trial.problem(death + at, &text))
+    };
+    let always = [80, 100, 120, 140, 160, 180];
+    late.fails(Flaw::Late);
+    listed(&late, &always, "has not been heard").is_excused(Excuse::Problem);
+    listed(&late, &always, "down (silent)").fails(Flaw::Late);
+    listed(&late, &[100, 120, 160, 180], "has not been heard").fails(Flaw::Late);
+    listed(&late, &[100, 120, 140], "has not been heard").fails(Flaw::Late);
+    listed(&never, &always, "has not been heard").fails(Flaw::Missing);
+}
+
+#[test]
 fn a_dead_device_and_a_dead_member_end_as_down() {
     Trial::of(Part::Flapping).alarm(names::PLUG, 1_300, "ok").fails(Flaw::Missing);
     let mut trial = Trial::of(Part::NodeAlarms).fault(CLOUD, Harm::PowerCut, 100, 190);
