@@ -35,6 +35,8 @@ pub struct ResultOrigin {
     /// The result has this time in all feeds.
     pub wall_ms: u64,
     pub is_time_uncertain: bool,
+    /// The date has chosen the messages of a window, so no later correction removes the mark of its result.
+    pub is_window: bool,
     /// The other node that has sent the message.
     pub source: Option<NodeId>,
 }

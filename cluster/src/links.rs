@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
 
 use outpost_model::NodeId;
 use tokio::sync::watch;
@@ -173,9 +172,7 @@ pub(crate) fn new_one_wins(
 }
 
 pub(crate) fn wall_ms() -> u64 {
-    SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .map_or(0, |since| since.as_millis() as u64)
+    outpost_system::clock::now().wall_ms
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use tokio::sync::broadcast;
 
@@ -34,11 +34,6 @@ pub(crate) struct Counters {
     pub readings_dropped: AtomicU64,
     pub unsafe_stops: AtomicU64,
     pub modbus: parking_lot::Mutex<outpost_modbus::Counts>,
-}
-
-/// Milliseconds since 1970.
-pub(crate) fn wall_ms() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }
 
 impl Context {

@@ -61,6 +61,9 @@ pub struct Held {
 
 /// The broker as hardware sees it; the node implements it with a session.
 pub trait Bus: Send + Sync + 'static {
+    /// The date of the node, for the times of readings.
+    fn date(&self) -> outpost_model::Date;
+
     /// Never waits. After [`BusFull`] the device tries again.
     fn publish(&self, topic: &str, payload: Bytes, retain: bool) -> Result<(), BusFull>;
 

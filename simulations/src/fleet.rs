@@ -4,11 +4,13 @@
 //! and the link.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use outpost_health::{
     Alarm, Ending, Health, Opened, Protocol, STATE_ROWS, Settings, Source, State,
 };
-use outpost_model::Now;
+use outpost_model::node_time::{Observed, Stamp};
+use outpost_model::{Date, Time};
 
 use crate::random::Random;
 
@@ -146,6 +148,9 @@ struct Node {
     /// Goes on while the node is down.
     time_ms: u64,
     started_ms: u64,
+    observed_at_start: Observed,
+    /// The shard stores the observed time with each batch.
+    stored_observed: Observed,
     disk: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The events that are durable.
     alarms: Vec<Alarm>,
@@ -161,12 +166,32 @@ struct Plant {
 
 impl Node {
     fn new(name: &'static str) -> Self {
-        let health = Health::new(name, Settings::default(), 0, Now { mono_ms: 0, wall_ms: DAY_MS });
-        Self { name, health, time_ms: 0, started_ms: 0, disk: BTreeMap::new(), alarms: Vec::new() }
+        let health = Health::new(
+            name,
+            Settings::default(),
+            0,
+            Time { date: Date::new(DAY_MS, false), ..Time::default() },
+        );
+        Self {
+            name,
+            health,
+            time_ms: 0,
+            started_ms: 0,
+            observed_at_start: Observed::default(),
+            stored_observed: Observed::default(),
+            disk: BTreeMap::new(),
+            alarms: Vec::new(),
+        }
     }
 
-    fn now(&self) -> Now {
-        Now { mono_ms: self.time_ms - self.started_ms, wall_ms: DAY_MS + self.time_ms }
+    fn now(&self) -> Time {
+        let mono_ms = self.time_ms - self.started_ms;
+        Time {
+            mono_ms,
+            stamp: Stamp::from_ms(self.time_ms),
+            observed: self.observed_at_start + Duration::from_millis(mono_ms),
+            date: Date::new(DAY_MS + self.time_ms, false),
+        }
     }
 
     /// Writes the batch of the round before, so that a crash can fall between a verdict and its row.
@@ -181,6 +206,9 @@ impl Node {
 
     fn write(&mut self) {
         let batch = self.health.take_batch(usize::MAX);
+        if !batch.rows.is_empty() {
+            self.stored_observed = self.now().observed;
+        }
         for (key, value) in batch.rows {
             match value {
                 Some(value) => self.disk.insert(key, value),
@@ -192,6 +220,7 @@ impl Node {
 
     fn crash(&mut self, seed: u64) {
         self.started_ms = self.time_ms;
+        self.observed_at_start = self.stored_observed;
         self.health = Health::new(self.name, Settings::default(), seed, self.now());
         for (key, value) in self.disk.iter().filter(|(key, _)| key.starts_with(STATE_ROWS)) {
             assert!(self.health.restore(key, value), "the node reads its own rows");

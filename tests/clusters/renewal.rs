@@ -1,6 +1,6 @@
 //! Certificates that renew themselves: over relays, after their end, and not after an eviction.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use outpost_node::config::Config;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
@@ -148,7 +148,7 @@ pub fn aged(ca: &std::path::Path, uri: &str, age_days: u32) -> (String, String) 
     let ca_key = KeyPair::from_pem(&read("ca.key")).expect("a key");
     let issuer = Issuer::from_ca_cert_pem(&read("ca.pem"), ca_key).expect("a CA");
     let mut params = CertificateParams::default();
-    let now = Duration::from_secs(UNIX_EPOCH.elapsed().expect("after 1970").as_secs() - 60);
+    let now = Duration::from_secs(outpost_system::clock::now().wall_s() - 60);
     params.not_before = rcgen::date_time_ymd(1970, 1, 1) + now - DAY * age_days;
     params.not_after = params.not_before + DAY * 365;
     params.subject_alt_names = vec![SanType::URI(uri.try_into().expect("ASCII"))];

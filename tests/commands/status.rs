@@ -3,7 +3,7 @@
 use std::fs::{File, Permissions};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use outpost_node::Hooks;
 use outpost_node::config::{Config, Transport};
@@ -153,7 +153,8 @@ async fn doctor_finds_planted_faults() {
     );
 
     let lock = File::create(config.node.data_dir.join("LOCK")).expect("writable");
-    lock.set_modified(SystemTime::now() + Duration::from_hours(84)).expect("ours");
+    lock.set_modified(outpost_system::clock::machine_time() + Duration::from_hours(84))
+        .expect("ours");
     expect(&doctor(&pki, &config, &["clock"]).await, 0, &["warning", "3 days before"]);
 
     std::fs::copy(Pki::new().path("server.pem"), pki.path("server.pem")).expect("copied");

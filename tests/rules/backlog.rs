@@ -1,7 +1,6 @@
 //! The time of results, and the windows of a backlog from another node.
 
 use std::collections::BTreeMap;
-use std::time::UNIX_EPOCH;
 
 use serde_json::json;
 
@@ -140,5 +139,5 @@ async fn add_at_cloud(cloud: &Member, sql: &str, sites: &[&Member]) {
 }
 
 fn now_ms() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap().as_millis() as u64
+    outpost_system::clock::wall_us() / 1_000
 }

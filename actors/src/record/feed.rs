@@ -35,4 +35,6 @@ pub struct EntryRecord {
     pub remote: Option<SocketAddr>,
     #[n(7)]
     pub shift_ms: Option<u16>,
+    #[n(8)]
+    pub observed: Option<outpost_model::node_time::Observed>,
 }

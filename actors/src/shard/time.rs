@@ -2,13 +2,34 @@
 
 use outpost_membership::timeline::Basis;
 use outpost_model::age_clock::{AgeCorrection, ClockSet};
-use outpost_model::{Message, Now};
+use outpost_model::node_time::Stamp;
+use outpost_model::{Message, NodeId, Now, Time};
 use outpost_store::ReadError;
 
 use crate::shard::cluster::peers::peer_clocks::offer_wall_clock;
 use crate::shard::{CONNECT_STALL_MS_MAX, LogLevel, Shard};
 
 impl Shard {
+    /// The time of the node. The driver calls the shard at every beat, because a longer gap counts as a freeze.
+    pub fn time(&mut self, now: Now) -> Time {
+        self.set_now(now);
+        self.clocks.node_time(self.now)
+    }
+
+    /// The reason to believe the date.
+    pub fn date_basis(&self) -> Basis {
+        self.clocks.basis()
+    }
+
+    pub fn node(&self) -> NodeId {
+        self.config.node
+    }
+
+    /// The start of this shard.
+    pub fn started(&self) -> Stamp {
+        self.clocks.started()
+    }
+
     /// Whether certificates can be judged by the wall clock alone.
     pub fn is_wall_clock_right(&self) -> bool {
         self.clocks.is_wall_clock_right()
@@ -38,6 +59,7 @@ impl Shard {
     /// Called at the beginning of every operation.
     pub(crate) fn set_now(&mut self, now: Now) {
         if now.mono_ms >= self.now.mono_ms + CONNECT_STALL_MS_MAX {
+            self.clocks.handle_gap(now.mono_ms - self.now.mono_ms);
             self.wake(now);
         }
         let set = self.clocks.observe(now);

@@ -2,6 +2,7 @@
 
 use outpost_actors::rules::ResultOrigin;
 use outpost_actors::shard::{FeedEntry, FeedSpec, LocalPublish, MachineClock};
+use outpost_model::node_time::OBSERVED_GAP_MS;
 use outpost_model::{MessageProperties, TopicFilter};
 use outpost_mqtt::packet::Publish;
 
@@ -104,12 +105,63 @@ fn a_result_keeps_the_mark_of_its_cause_and_a_client_cannot_state_a_time() {
     send(&mut world, OLD, Publish { properties, ..publish("a/t", "forged", 1, 1) });
     let lineage = "rule".into();
     let wall_ms = now.wall_ms - HOUR_MS;
-    let origin = ResultOrigin { lineage, wall_ms, is_time_uncertain: true, source: None };
+    let origin =
+        ResultOrigin { lineage, wall_ms, is_time_uncertain: true, ..ResultOrigin::default() };
     world.shard_mut(OLD).publish_result(LocalPublish::new("a/t", "result"), origin, now).unwrap();
     world.sync();
     let found = entries(&mut world, OLD);
     assert_eq!(marks(&found), [false, true]);
     assert_eq!([found[0].wall_ms, found[1].wall_ms], [now.wall_ms, wall_ms]);
+}
+
+#[test]
+fn the_observed_time_leaves_out_a_freeze_and_a_power_cut_and_never_goes_back() {
+    let mut world = offline_gateway();
+    let observed_ms = |world: &mut World| {
+        let now = world.now();
+        world.shard_mut(LEAF).time(now).observed.ms()
+    };
+    let before_ms = observed_ms(&mut world);
+    for _ in 0..30 {
+        world.skip(2_000);
+        observed_ms(&mut world);
+    }
+    assert_eq!(observed_ms(&mut world), before_ms + 60_000);
+    world.skip(HOUR_MS);
+    let thawed_ms = observed_ms(&mut world);
+    assert_eq!(thawed_ms, before_ms + 60_000 + OBSERVED_GAP_MS);
+    let stopped_ms = read_meter(&mut world);
+    power_cut(&mut world, 2, stopped_ms + HOUR_MS);
+    assert!((thawed_ms..thawed_ms + 2_000).contains(&observed_ms(&mut world)));
+}
+
+#[test]
+fn a_window_keeps_its_mark_after_a_comparison_and_the_result_of_a_message_is_corrected() {
+    let mut world = offline_gateway();
+    let stopped_ms = read_meter(&mut world);
+    power_cut(&mut world, 2, 5);
+    let now = world.now();
+    let date = world.shard_mut(LEAF).time(now).date;
+    assert!(date.is_uncertain() && date.unix_ms().abs_diff(stopped_ms) < 5_000, "{date:?}");
+    for is_window in [false, true] {
+        let origin = ResultOrigin {
+            lineage: "rule".into(),
+            wall_ms: date.unix_ms(),
+            is_time_uncertain: true,
+            is_window,
+            source: None,
+        };
+        world.shard_mut(LEAF).publish_result(LocalPublish::new("a/t", "1"), origin, now).unwrap();
+    }
+    world.sync();
+    let true_ms = stopped_ms + 3 * HOUR_MS;
+    world.set_clock(true_ms);
+    link_late(&mut world);
+    for node in [OLD, LEAF] {
+        let found = entries(&mut world, node);
+        assert_eq!(marks(&found), [false, false, true]);
+        assert_eq!([found[1].wall_ms, found[2].wall_ms], [true_ms, date.unix_ms()]);
+    }
 }
 
 /// A leaf that has had a link in its first boot, with a sink at both ends.

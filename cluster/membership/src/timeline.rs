@@ -6,6 +6,8 @@
 
 pub mod property;
 
+pub use outpost_model::node_time::Basis;
+
 /// Spans that a store remembers. Each start and each setting of the clock begins one. Beyond this, spans with equal errors become
 /// one, or the readings of the two oldest spans get uncertain times. Metric: `outpost_messages_uncertain_times_total`.
 pub const CLOCK_SPANS_MAX: usize = 256;
@@ -19,20 +21,6 @@ pub const EXACT_MS: u64 = 2_000;
 
 /// 2020-01-01. An earlier clock has no date.
 pub const DATED_MS: i64 = 1_577_836_800_000;
-
-/// The reason to believe a time, from the weakest to the strongest. Only a stronger one moves a time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Basis {
-    /// The time is uncertain.
-    None,
-    /// The wall clock was set, or an earlier process of this boot knew the time.
-    Inferred,
-    /// The plausible clock of a node that has no hub to ask.
-    Own,
-    Hub,
-    /// The system's time service has reached its server.
-    Synchronized,
-}
 
 /// The clocks of a node at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,6 +103,11 @@ impl Timeline {
                 new.error_ms = known.boot_ms().saturating_sub(new.boot_ms());
             }
         }
+        if self.outranks_own_clock(&new) {
+            for place in self.places_of_boot() {
+                self.spans[place].basis = self.spans[place].basis.min(Basis::Inferred);
+            }
+        }
         self.correct_by(&new);
         let goes_on = |last: &Span| {
             (last.wall_shift_ms, last.error_ms, last.basis)
@@ -156,6 +149,18 @@ impl Timeline {
         Some(self.dated(self.place_of(seq)?, signed(wall_ms)))
     }
 
+    /// The stamp of such a time, if this process has issued the number.
+    pub fn stamp_ms(&self, seq: u64, wall_ms: u64) -> Option<u64> {
+        let place = self.place_of(seq).filter(|place| *place >= self.own)?;
+        Some(wall_ms.saturating_add_signed(self.spans[place].wall_shift_ms.saturating_neg()))
+    }
+
+    /// The time from which a comparison would still correct the readings: the first start in this boot.
+    pub fn first_ms_of_boot(&self) -> u64 {
+        let first = (0..self.spans.len()).find(|place| self.is_of_boot(*place));
+        first.map_or(0, |place| self.spans[place].first_ms().max(0).cast_unsigned())
+    }
+
     fn place_of(&self, seq: u64) -> Option<usize> {
         self.spans.partition_point(|span| span.first_seq <= seq).checked_sub(1)
     }
@@ -176,9 +181,30 @@ impl Timeline {
         place >= self.own || self.spans[place].boot != 0
     }
 
+    fn places_of_boot(&self) -> Vec<usize> {
+        (0..self.spans.len()).filter(|place| self.is_of_boot(*place)).collect()
+    }
+
+    /// Whether a setting of a node's own clock is a correction. The first setting of a boot is one if it goes forward, because a
+    /// machine without a clock chip boots behind. So is a return to a time that the clock has kept earlier in this boot.
+    fn outranks_own_clock(&self, new: &Span) -> bool {
+        let spans: Vec<_> = self.places_of_boot().into_iter().map(|at| self.spans[at]).collect();
+        let is_trusted = |span: &Span| span.basis > Basis::Own;
+        if new.basis != Basis::Own
+            || spans.iter().any(is_trusted)
+            || spans.iter().all(|span| span.agrees_with(new))
+        {
+            return false;
+        }
+        let at_boot = &spans[0];
+        let is_first = spans.iter().all(|span| span.has_clock_of(at_boot));
+        let is_forward = new.shown_boot_ms() > at_boot.shown_boot_ms();
+        (is_first && is_forward) || spans.iter().any(|span| span.has_clock_of(new))
+    }
+
     /// Gives the weaker spans of this boot the time of a new span.
     fn correct_by(&mut self, new: &Span) {
-        let of_boot: Vec<_> = (0..self.spans.len()).filter(|at| self.is_of_boot(*at)).collect();
+        let of_boot = self.places_of_boot();
         let is_rival = |span: &Span| span.basis >= new.basis && !span.agrees_with(new);
         // Either a trusted clock is wrong, or the uptime has stood still between two processes.
         let is_disputed = of_boot.iter().any(|place| is_rival(&self.spans[*place]));
@@ -272,7 +298,16 @@ impl Span {
 
     /// The time of the boot, by this span.
     fn boot_ms(&self) -> i64 {
-        self.wall_shift_ms.saturating_add(self.error_ms).saturating_sub(self.uptime_shift_ms)
+        self.shown_boot_ms().saturating_add(self.error_ms)
+    }
+
+    /// The time of the boot, by the wall clock of this span without its correction.
+    fn shown_boot_ms(&self) -> i64 {
+        self.wall_shift_ms.saturating_sub(self.uptime_shift_ms)
+    }
+
+    fn has_clock_of(&self, other: &Self) -> bool {
+        self.shown_boot_ms().abs_diff(other.shown_boot_ms()) <= AGREE_MS
     }
 
     fn agrees_with(&self, other: &Self) -> bool {

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use outpost_flow::redial::Search;
 use outpost_membership::Lane;
@@ -206,7 +206,7 @@ async fn welcome(
         return Err(format!("hub {hub} is full with {max} leaves (cluster.leaves_max)").into());
     }
     connection.set_send_window(SEND_WINDOW_BYTES);
-    let wall_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
+    let wall_ms = crate::links::wall_ms();
     let welcome = Welcome::new(&row, &greeting, wall_ms);
     let answer = serde_json::to_vec(&welcome).expect("texts and numbers");
     let is_large = welcome.row.share.is_large();

@@ -167,10 +167,7 @@ pub async fn start(config: ClusterConfig) -> (Cluster, Arc<Notes>) {
 }
 
 pub fn wall_ms() -> u64 {
-    std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .expect("after 1970")
-        .as_millis() as u64
+    outpost_system::clock::now().wall_ms
 }
 
 /// A UDP relay in front of one node, with a socket for each client. While cut it drops all packets.

@@ -132,6 +132,9 @@ answers! {
         /// The commit from which the program was built. Left out when the build did not know it.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub commit: Option<String>,
+        /// Missing at a node of release 0.3.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub clock: Option<ClockStatus>,
         /// The digest of the configuration in force.
         pub config_sha256: String,
         #[serde(flatten)]
@@ -145,6 +148,16 @@ answers! {
         /// The degraded modes in force. They do not change `status`. Left out when there are none.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub modes: Vec<ActiveMode>,
+    }
+
+    /// The date that the node gives to readings and timers.
+    #[derive(Eq)]
+    pub struct ClockStatus {
+        /// The reason to believe the date: `synchronized`, `hub`, `own`, `inferred`, or `uncertain` without one.
+        pub basis: String,
+        pub wall_ms: u64,
+        /// The machine's own clock, which the node never sets.
+        pub machine_wall_ms: u64,
     }
 
     /// A degraded mode of one part of the node. The mode ends by itself when its cause does.

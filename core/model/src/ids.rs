@@ -46,6 +46,14 @@ pub struct MessageId {
 }
 
 impl MessageId {
+    /// A node skips up to 2^40 numbers at each start, and issues far fewer than this between two readings of a device.
+    const SKIPPED_AT_START: u64 = 1 << 28;
+
+    /// Whether one node has issued both ids, and has started again between them.
+    pub fn is_after_restart(self, earlier: Self) -> bool {
+        self.node == earlier.node && self.seq.saturating_sub(earlier.seq) > Self::SKIPPED_AT_START
+    }
+
     /// Sixteen bytes, big-endian: they sort like the ids.
     pub fn to_bytes(self) -> [u8; 16] {
         let mut out = [0; 16];

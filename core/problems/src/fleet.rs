@@ -5,7 +5,7 @@ use outpost_api::features::things::{Thing, ThingPage};
 
 use crate::effects::CLIENTS;
 use crate::words::{forecast, quoted};
-use crate::{Level, ListedProblem, problem, shortened};
+use crate::{Level, ListedProblem, SINGLY_LISTED_MAX, problem, shortened};
 
 /// `worst` is the first page of the folded list of devices. A site that is away, and a failing site or member, have problems of their
 /// own, so they are left out here.
@@ -28,6 +28,26 @@ pub fn devices(worst: &ThingPage, is_site: impl Fn(&str) -> bool) -> Vec<ListedP
     let more = (worst.counts.down + worst.counts.degraded).saturating_sub(shown);
     if more > 0 {
         let part = "further devices that are down or degraded";
+        all.push(problem(Level::Warning, "devices", part, more.to_string(), "outpost fleet"));
+    }
+    all
+}
+
+/// The devices of this node that have not returned after its restart or freeze, and whose alarms still wait.
+pub fn overdue_devices<'a>(mut names: impl Iterator<Item = &'a str>) -> Vec<ListedProblem> {
+    let describe = |name: &str| {
+        let cause = "has not been heard since this node was down or frozen; its alarm waits, in case it is on its way back";
+        problem(
+            Level::Warning,
+            "devices",
+            name,
+            cause,
+            format!("outpost fleet show {}", quoted(name)),
+        )
+    };
+    let mut all: Vec<_> = names.by_ref().take(SINGLY_LISTED_MAX).map(describe).collect();
+    if let more @ 1.. = names.count() {
+        let part = "further devices that have not returned";
         all.push(problem(Level::Warning, "devices", part, more.to_string(), "outpost fleet"));
     }
     all

@@ -7,6 +7,7 @@
 //!                                            └─▶ `outpost status`
 //! ```
 
+mod clock;
 pub mod effects;
 pub mod features;
 mod figures;
@@ -16,6 +17,7 @@ pub mod parts;
 pub mod paths;
 pub mod words;
 
+pub use clock::describe_clock;
 pub use figures::{Drops, Figures};
 pub use list::{Change, Facts, OwnList, merged};
 pub use outpost_api::problems::{ListedProblem, ProblemLevel as Level};

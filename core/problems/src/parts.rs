@@ -3,6 +3,7 @@
 use outpost_api::cluster::{ClusterStatus, Member};
 use outpost_api::node::{ActiveMode, CauseKind, Health, Problem};
 
+use crate::clock::of_clock;
 use crate::paths::{path, waiting};
 use crate::words::{DAY_S, duration};
 use crate::{Level, ListedProblem, problem};
@@ -25,7 +26,12 @@ const URGENT_BEFORE_S: u64 = 14 * DAY_S;
 pub fn of_health(health: &Health, docs: &str) -> Vec<ListedProblem> {
     let failed = health.problems.iter().map(|one| failed_part(one, docs));
     let modes = health.modes.iter().filter_map(mode);
-    failed.chain(modes).chain(store(health)).chain(departure(health)).collect()
+    failed
+        .chain(modes)
+        .chain(store(health))
+        .chain(departure(health))
+        .chain(of_clock(health))
+        .collect()
 }
 
 fn departure(health: &Health) -> Option<ListedProblem> {

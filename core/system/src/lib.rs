@@ -1,7 +1,8 @@
-//! What the parts ask of the operating system: files, trusted CAs, and an HTTP client. Each exists once, here.
+//! What the parts ask of the operating system: the time, files, trusted CAs, and an HTTP client. Each exists once, here.
 //!
 //! | to | use |
 //! |---|---|
+//! | read the time | [`clock`] |
 //! | read certificates, keys and secrets | [`files`] |
 //! | load a file again when it changes | [`follow::Follower`] |
 //! | repeat a task without waking an idle node more often | [`beat`] |
@@ -12,6 +13,7 @@
 //! | send HTTP requests | [`http::agent`] |
 
 pub mod beat;
+pub mod clock;
 pub mod dial;
 pub mod files;
 pub mod follow;

@@ -63,7 +63,7 @@ impl Alarm {
 
 impl Health {
     pub fn has_batch(&self) -> bool {
-        !self.dirty.is_empty()
+        !self.dirty.is_empty() || self.pauses.is_time_due
     }
 
     /// The changes of up to `entries_max` entries. Call [`Health::handle_timeout`] first.
@@ -90,6 +90,7 @@ impl Health {
             batch.notices.extend(self.unshared_notice(id));
         }
         self.save_store(&mut batch);
+        self.pauses.take_row(&mut batch);
         self.free_all(&unused);
         if self.dirty.is_empty() {
             self.dirty.shrink_to(64);

@@ -1,10 +1,12 @@
 //! The results of a device's checks. Each check raises and ends an alarm of its own.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use minicbor::{Decode, Encode};
+use outpost_model::node_time::{Observed, whole_ms};
 
-use crate::{Cause, Health, Id, Thing, duration, glob_matches};
+use crate::{Cause, Health, Id, Ms, Thing, duration, glob_matches};
 
 /// The key of a check from the row of an earlier release, which has only the name of the check.
 const NO_KEY: u32 = 0;
@@ -77,15 +79,18 @@ pub(crate) struct Check {
     held: Option<Box<Held>>,
 }
 
-/// The condition of a check with a hold time is false. Times are milliseconds since 1970.
+/// The condition of a check with a hold time is false.
 #[derive(Debug, Clone, Encode, Decode)]
 struct Held {
+    /// Releases up to 0.3 have stored this date in place of `since`.
     #[n(0)]
-    since_ms: u64,
+    since_date_ms: Option<u64>,
     #[n(1)]
     hold_ms: u64,
     #[n(2)]
     values: String,
+    #[cbor(n(3), default)]
+    since: Observed,
 }
 
 impl Check {
@@ -103,7 +108,7 @@ impl Check {
     }
 
     /// Returns whether the check has begun or ceased to fail.
-    fn take(&mut self, result: CheckResult<'_>, is_first: bool, wall_ms: u64) -> bool {
+    fn take(&mut self, result: CheckResult<'_>, is_first: bool, now: Observed) -> bool {
         let CheckResult { name, outcome, hold_ms, .. } = result;
         let was_failing = self.failure.is_some();
         match outcome {
@@ -115,14 +120,15 @@ impl Check {
                 )));
             }
             Outcome::Fails(values) => {
-                let since_ms = self.held.take().map_or(wall_ms, |held| held.since_ms.min(wall_ms));
+                let since = self.held.take().map_or(now, |held| held.since.min(now));
                 self.name = cut(&name);
                 self.blind_spot = None;
                 if hold_ms == 0 {
                     self.failure = Some(cut(&values));
                 } else {
-                    self.held = Some(Held { since_ms, hold_ms, values: cut(&values) }.into());
-                    self.fail_if_held(wall_ms);
+                    let values = cut(&values);
+                    self.held = Some(Held { since_date_ms: None, hold_ms, values, since }.into());
+                    self.fail_if_held(now);
                 }
             }
             Outcome::Unread(paths) | Outcome::Gone(paths) if is_first => {
@@ -154,15 +160,15 @@ impl Check {
     }
 
     /// The end of a hold time that runs.
-    fn due_ms(&self) -> Option<u64> {
+    fn due(&self) -> Option<Observed> {
         let held = self.held.as_ref().filter(|_| self.failure.is_none())?;
-        Some(held.since_ms.saturating_add(held.hold_ms))
+        Some(held.since + Duration::from_millis(held.hold_ms))
     }
 
-    fn fail_if_held(&mut self, wall_ms: u64) {
-        let is_due = self.due_ms().is_none_or(|due_ms| due_ms <= wall_ms);
-        if let Some(Held { since_ms, hold_ms, values }) = self.held.as_deref().filter(|_| is_due) {
-            let time = duration(wall_ms.saturating_sub(*since_ms).max(*hold_ms));
+    fn fail_if_held(&mut self, now: Observed) {
+        let is_due = self.due().is_none_or(|due| due <= now);
+        if let Some(Held { since, hold_ms, values, .. }) = self.held.as_deref().filter(|_| is_due) {
+            let time = duration(whole_ms(now - *since).max(*hold_ms));
             self.failure = Some(format!("{values} for {time}"));
         }
     }
@@ -182,8 +188,8 @@ impl Health {
         let awaited = checks.iter().filter(is_awaited).map(|check| check.key);
         let keys: Vec<u32> = results.iter().map(|result| result.key).chain(awaited).collect();
         let mut has_news = false;
-        let wall_ms = self.wall(self.now);
-        let held = |checks: &[Check]| checks.iter().filter_map(Check::due_ms).min();
+        let now = self.observed(self.now);
+        let held = |checks: &[Check]| checks.iter().filter_map(Check::due).min();
         let held_before = held(&checks);
         for result in results {
             let key = result.key;
@@ -196,7 +202,7 @@ impl Health {
             checks[at].key = key;
             checks[at].is_reported = false;
             checks[at].is_removed = false;
-            if checks[at].take(result, same.is_none(), wall_ms) {
+            if checks[at].take(result, same.is_none(), now) {
                 has_news = true;
                 checks[..=at].rotate_right(1);
             }
@@ -222,15 +228,17 @@ impl Health {
 
     /// Lets the checks fail whose hold time has passed without a further message.
     pub(crate) fn watch_held_checks(&mut self, id: Id) {
-        let Some(due_ms) = self.view(id).checks().filter_map(Check::due_ms).min() else { return };
+        let running = |check: &Check| Some((check.due()?, check.held.as_ref()?.hold_ms));
+        let Some((due, hold_ms)) = self.view(id).checks().filter_map(running).min() else { return };
         // After an outage of this node, the device gets time for a new value.
-        let due = self.monotonic(due_ms).max(self.at(id).hold_until.ms());
+        let due = self.monotonic_at(due).max(self.at(id).hold_until.ms());
         if due > self.now {
+            self.keep_time_for(id, hold_ms.min(1 << 60) as Ms);
             return self.wake_by(id, due);
         }
         let mut checks = self.checks.remove(&id).unwrap_or_default();
-        let wall_ms = self.wall(self.now);
-        checks.iter_mut().filter(|it| it.failure.is_none()).for_each(|it| it.fail_if_held(wall_ms));
+        let now = self.observed(self.now);
+        checks.iter_mut().filter(|it| it.failure.is_none()).for_each(|it| it.fail_if_held(now));
         self.set_checks(id, checks);
         self.publish(id);
         self.touch(id);
@@ -252,7 +260,7 @@ impl Health {
     /// The failing checks of a device, for the node to which it may move.
     pub(crate) fn reported_checks(&self, id: Id) -> Vec<Check> {
         let failing = self.view(id).checks().filter(|check| check.failure.is_some());
-        failing.take(REPORTED_CHECKS).cloned().collect()
+        failing.take(REPORTED_CHECKS).map(|check| Check { held: None, ..check.clone() }).collect()
     }
 
     /// Another node judges the device. Its failures stand if the device comes here, until a message has new values.
@@ -297,6 +305,15 @@ impl Health {
                 (format!("Fails the check {began}; no longer fails the check {ended}"), Turn::Began)
             }
         })
+    }
+
+    pub(crate) fn restore_checks(&mut self, id: Id, mut checks: Vec<Check>) {
+        for held in checks.iter_mut().filter_map(|check| check.held.as_deref_mut()) {
+            if let Some(date_ms) = held.since_date_ms.take() {
+                held.since = self.observed(self.monotonic(date_ms).min(self.now));
+            }
+        }
+        self.keep_checks(id, checks);
     }
 
     pub(crate) fn keep_checks(&mut self, id: Id, mut checks: Vec<Check>) {

@@ -40,7 +40,7 @@ pub(crate) const AWAITED: u32 = 1 << 4;
 pub(crate) const STORED_FLAGS: u32 = STEADY | EXPECTED | SLEEPER | FOLDED | AWAITED | HIDES;
 /// No message since an outage that was not the device's. The next gap says nothing about its pace.
 pub(crate) const UNHEARD: u32 = 1 << 5;
-/// Its row has a time of silence, which the next message makes wrong.
+/// Its row has the start of a silence, which the next message makes wrong.
 pub(crate) const ROW_HAS_SILENCE: u32 = 1 << 6;
 /// Another node has heard the device later, while a connection here is still open.
 pub(crate) const CONTESTED: u32 = 1 << 7;

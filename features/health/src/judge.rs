@@ -92,7 +92,7 @@ impl Health {
             lease_ms > 0 && !(entry.sessions > 0 && entry.protocol == Some(Protocol::Mqtt));
         let limit_ms = self.limit_ms(id).filter(|_| !entry.has_fault(Cause::Silent));
         let silence = limit_ms.and_then(|limit_ms| {
-            let at = entry.silence_from.max(entry.heard) + limit_ms;
+            let at = self.silence_ends(id, limit_ms);
             let cause = if entry.is_missed() { Cause::Lost } else { Cause::Silent };
             deadline(at, at - (limit_ms * 2 / 3).min(TOGETHER_MS), cause)
         });
@@ -134,6 +134,7 @@ impl Health {
         self.watch_connection(id);
         self.watch_wishes(id);
         self.watch_held_checks(id);
+        self.watch_silence(id);
         self.watch_outage(id);
         let entry = self.at(id);
         let now = self.now;

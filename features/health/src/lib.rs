@@ -28,6 +28,7 @@ mod mirror;
 mod orphans;
 mod own_checks;
 mod pace;
+mod pauses;
 mod payloads;
 mod publishers;
 mod quality;

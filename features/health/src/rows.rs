@@ -2,20 +2,20 @@
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
+use outpost_model::node_time::Observed;
 
 use crate::checks::Check;
 use crate::day::Day;
 use crate::entry::{
-    EXPECTED, FOLDED, HAS_ROW, ONLINE, OWN_WORD, ROW_HAS_SILENCE, STEADY, STORED_FLAGS, UNHEARD,
-    UNSAVED, YOUNGER_FLAGS,
+    EXPECTED, FOLDED, HAS_ROW, ONLINE, OWN_WORD, ROW_HAS_SILENCE, STEADY, STORED_FLAGS, UNSAVED,
+    YOUNGER_FLAGS,
 };
 use crate::marks::{self, Mark};
 use crate::pace::Pace;
 use crate::replays::LastMessage;
 use crate::table::{NONE, OWN};
 use crate::{
-    About, Alarm, Batch, Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State,
-    Verdict,
+    About, Alarm, Batch, Cause, Health, Id, Kind, NEVER, Protocol, Second, Source, State, Verdict,
 };
 
 /// The start of the keys that [`Health::restore`] takes.
@@ -71,7 +71,7 @@ struct Row {
     flags: u16,
     #[n(8)]
     gaps: Vec<u16>,
-    /// The running time without a message, if the device has not been heard since an outage.
+    /// Releases up to 0.3 have stored the length of the silence in place of `silent_since`.
     #[n(9)]
     silent_ms: u64,
     #[n(10)]
@@ -96,6 +96,9 @@ struct Row {
     /// See [`crate::failures::Failures::announced`].
     #[n(18)]
     announced_failures: Option<Vec<u32>>,
+    /// See [`Health::silence_to_store`].
+    #[n(19)]
+    silent_since: Option<Observed>,
 }
 
 /// What the messages of a device have shown.
@@ -219,11 +222,8 @@ impl Health {
         if row.protocol != Some(Protocol::Hardware) {
             self.excuse(id);
         }
-        // A device that has been silent over two restarts gets no second full limit.
-        let entry = self.at_mut(id);
-        entry.silence_from -= row.silent_ms.min(1 << 40) as Ms;
-        entry.set(ROW_HAS_SILENCE, row.silent_ms > 0);
-        if u32::from(row.flags) & FOLDED != 0 && entry.parent != NONE {
+        self.restore_silence(id, row.silent_since, row.silent_ms);
+        if u32::from(row.flags) & FOLDED != 0 && self.at(id).parent != NONE {
             self.fold(id);
         }
         self.number_change(id);
@@ -240,7 +240,7 @@ impl Health {
         }
         entry.topic = messages.first_topic;
         self.restore_channels(id, &messages.channels);
-        self.keep_checks(id, messages.checks.clone());
+        self.restore_checks(id, messages.checks.clone());
         self.keep_about(id, messages.about.clone().unwrap_or_default());
         let Some(row) = &messages.sensor else { return };
         self.keep_values(id, row.values.to_vec());
@@ -316,8 +316,7 @@ impl Health {
         self.write_change(id, alarm.filter(|it| it.attempt > 0 || is_further(it)), batch);
         let entry = self.at(id);
         let name_of = |id: Id| self.at(id).name.to_string();
-        let is_unheard = entry.is_own() && entry.is(UNHEARD) && entry.heard > NEVER;
-        let silent_ms = if is_unheard { (self.now - entry.silence_from).max(0) as u64 } else { 0 };
+        let silent_since = self.silence_to_store(id);
         let second = |at: Second| if at == Second::NEVER { NEVER } else { at.ms() };
         let times = [
             entry.heard,
@@ -340,7 +339,8 @@ impl Health {
             counts: [entry.sources, entry.faults, entry.attempt, entry.naps, entry.log_at],
             flags: (entry.flags & STORED_FLAGS & !hidden_flags) as u16,
             gaps: entry.pace.stored(),
-            silent_ms,
+            silent_ms: 0,
+            silent_since,
             lease_s: entry.lease_s,
             watch: entry.watch,
             day: (entry.day.bits, entry.day.slot),
@@ -355,7 +355,7 @@ impl Health {
         let entry = self.at_mut(id);
         entry.set(HAS_ROW, true);
         entry.set(UNSAVED, false);
-        entry.set(ROW_HAS_SILENCE, silent_ms > 0);
+        entry.set(ROW_HAS_SILENCE, silent_since.is_some());
     }
 
     pub(crate) fn delete_rows(&mut self, id: Id, batch: &mut Batch) {

@@ -114,6 +114,7 @@ impl Health {
             self.aliases.insert((id, connection), client_id.into());
         }
         self.claim(id);
+        self.end_return_time(id, at_ms as Ms);
         self.count_waiting(id);
         let is_lwm2m = protocol == Protocol::Coap && self.at(id).protocol == Some(Protocol::Lwm2m);
         if !is_lwm2m {
@@ -254,6 +255,7 @@ impl Health {
             self.handle_return(id, at);
         }
         let floor_ms = self.settings.silent_after_ms_min;
+        let paused_from = self.after_pause(at);
         let entry = self.entries.at_mut(id);
         let gap_ms = at - entry.heard;
         let is_in_nap = entry.is(SLEEPER)
@@ -264,10 +266,11 @@ impl Health {
         let has_learned = counts && entry.pace.add(gap_ms);
         let was_held = entry.is(UNHEARD);
         entry.heard = entry.heard.max(at);
-        entry.silence_from = entry.heard;
+        entry.silence_from = entry.heard.max(paused_from.unwrap_or(at));
         entry.burst = entry.burst.saturating_add(1);
-        entry.flags = entry.flags & !UNHEARD | UNSAVED;
-        if entry.lease_s == 0 {
+        entry.set(UNSAVED, true);
+        entry.set(UNHEARD, paused_from.is_some());
+        if entry.lease_s == 0 && paused_from.is_none() {
             entry.hold_until = Second::NEVER;
         }
         if has_learned {

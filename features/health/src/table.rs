@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use hashbrown::HashTable;
-use outpost_model::Now;
+use outpost_model::Time;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::channels::Channel;
@@ -13,6 +13,7 @@ use crate::columns::Column;
 use crate::entries::Entries;
 use crate::entry::{CONTESTED, DIRTY, Entry, STATED_VERSION, UNHEARD, UNSAVED};
 use crate::mirror::Mirror;
+use crate::pauses::Pauses;
 use crate::sensors::Sensor;
 use crate::tree::{Bus, Outage};
 use crate::wishes::Wishes;
@@ -46,8 +47,9 @@ pub struct Health {
     pub(crate) settings: Settings,
     pub(crate) now: Ms,
     pub(crate) started: Ms,
-    /// The wall clock less the monotonic one.
+    /// The date less the monotonic clock.
     offset_ms: Ms,
+    pub(crate) pauses: Pauses,
     seed: u64,
     pub(crate) entries: Entries,
     index: HashTable<Id>,
@@ -112,12 +114,13 @@ pub struct Health {
 
 impl Health {
     /// An empty table of the node with this name. `seed` must differ with each start.
-    pub fn new(node: &str, settings: Settings, seed: u64, now: Now) -> Self {
+    pub fn new(node: &str, settings: Settings, seed: u64, now: Time) -> Self {
         let mut health = Self {
             settings,
             now: now.mono_ms as Ms,
             started: now.mono_ms as Ms,
-            offset_ms: now.wall_ms as Ms - now.mono_ms as Ms,
+            offset_ms: now.date.unix_ms() as Ms - now.mono_ms as Ms,
+            pauses: Pauses::begin(now.mono_ms as Ms, now.observed),
             seed,
             entries: Entries::default(),
             index: HashTable::new(),
@@ -173,12 +176,13 @@ impl Health {
         health
     }
 
-    pub fn set_time(&mut self, now: Now) {
+    pub fn set_time(&mut self, now: Time) {
         self.now = self.now.max(now.mono_ms as Ms);
-        let offset_ms = now.wall_ms as Ms - now.mono_ms as Ms;
+        self.follow_observed(now.mono_ms as Ms, now.observed);
+        let offset_ms = now.date.unix_ms() as Ms - now.mono_ms as Ms;
         if (offset_ms - self.offset_ms).abs() > CLOCK_STEP_MS {
             self.offset_ms = offset_ms;
-            self.touch_all(); // pauses end by the wall clock
+            self.touch_all(); // the pauses of operators end at a date
         }
     }
 
@@ -310,12 +314,11 @@ impl Health {
         self.entries.count()
     }
 
-    /// Queues the rows whose times have changed. Call this once an hour, and before a stop.
+    /// Queues the rows whose times have changed. Call this once an hour.
     pub fn save_times(&mut self) {
         for id in 0..self.slots() {
             let entry = self.at(id);
-            let grows = entry.is(UNHEARD) && !entry.is_absent() && self.limit_ms(id).is_some();
-            if entry.is_own() && (entry.is(UNSAVED) || grows) {
+            if entry.is_own() && entry.is(UNSAVED) {
                 self.mark_dirty(id);
             }
         }

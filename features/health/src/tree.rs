@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::entry::{AWAITED, FOLDED, HIDES, ONLINE, UNHEARD};
+use crate::entry::{AWAITED, FOLDED, HIDES, ONLINE, ROW_HAS_SILENCE, UNHEARD};
 use crate::judge::TOGETHER_MS;
 use crate::table::{NONE, OWN};
 use crate::{Cause, Health, Id, Kind, Ms, NEVER, Second, State, Verdict, Wire};
@@ -38,7 +38,7 @@ struct Census {
 }
 
 impl Health {
-    /// This node could not listen for a while. Each device gets a full limit to show up.
+    /// This node has missed messages. Each device gets a full limit to show up.
     pub fn handle_own_outage(&mut self) {
         for id in 1..self.slots() {
             let entry = self.at(id);
@@ -56,6 +56,9 @@ impl Health {
         entry.silence_from = now;
         entry.hold_until = Second::of(now + return_ms.max(Ms::from(entry.lease_s) * 1_000 + 2_000));
         entry.set(UNHEARD, true);
+        if entry.is(ROW_HAS_SILENCE) {
+            self.mark_dirty(id);
+        }
         self.touch(id);
     }
 

@@ -11,7 +11,7 @@ use outpost_health::readings::{self, SINGLE, name_in};
 
 use crate::held::Grid;
 use crate::plot::Plot;
-use crate::query::{Cursor, Part, Query, Question, Selection};
+use crate::query::{Cursor, Part, Query, Question, Selection, whole_places};
 use crate::snapshot::{PAGE_BYTES, rank};
 use crate::values::is_shadow;
 
@@ -51,7 +51,7 @@ impl Parts {
             let place = (rank(*stamp, newest_first), &message.node);
             has_room && end.as_ref().is_none_or(|(rank, node)| place <= (*rank, node))
         });
-        let count = fitting.count();
+        let count = whole_places(&all, fitting.count(), |(stamp, message)| (*stamp, &message.node));
         let has_more = end.is_some() || count < all.len();
         all.truncate(count);
         let next = all.last().filter(|_| has_more);

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use outpost_model::Now;
 
+use crate::doubts::Doubts;
+
 pub(crate) const DAY_MS: u64 = 86_400_000;
 
 /// The hours in one file of summaries are from one such period.
@@ -76,6 +78,7 @@ pub(crate) struct Files {
     pub settings: Settings,
     /// Without the log that is being written.
     pub all: Vec<File>,
+    pub doubts: Doubts,
     /// Files that were deleted because of `history.bytes_max`, and because of a full disk.
     pub removed_for_size: u64,
     pub removed_for_disk: u64,
@@ -85,11 +88,6 @@ impl Settings {
     pub(crate) fn bytes_on(&self, room: Option<Room>) -> u64 {
         let usual = || room.map_or(USUAL_BYTES, |room| USUAL_BYTES.min(room.total_bytes / 20));
         self.bytes.unwrap_or_else(usual)
-    }
-
-    pub(crate) fn is_expired(&self, file: &File, wall_ms: u64) -> bool {
-        let days = if file.kind == Kind::Hours { self.summaries_days } else { self.messages_days };
-        file.kind != Kind::Log && file.last_ms() < wall_ms.saturating_sub(u64::from(days) * DAY_MS)
     }
 }
 
@@ -151,6 +149,15 @@ impl Files {
         self.all.iter().map(File::disk_bytes).sum()
     }
 
+    pub fn is_expired(&self, file: &File, wall_ms: u64) -> bool {
+        let Settings { messages_days, summaries_days, .. } = self.settings;
+        let days = if file.kind == Kind::Hours { summaries_days } else { messages_days };
+        let oldest_ms = wall_ms.saturating_sub(u64::from(days) * DAY_MS);
+        file.kind != Kind::Log
+            && file.last_ms() < oldest_ms
+            && self.doubts.kept_from_ms(file).is_some_and(|ms| ms < oldest_ms)
+    }
+
     /// A missing file counts as removed.
     pub fn remove(&self, file: &File) -> io::Result<()> {
         match self.folder.remove(&file.name()) {
@@ -168,7 +175,7 @@ impl Files {
         let confirmed_ms = recent.map(File::last_ms).min().unwrap_or(0) + DAY_MS;
         let wall_ms = if is_trusted { now.wall_ms } else { now.wall_ms.min(confirmed_ms) };
         let mut all = std::mem::take(&mut self.all);
-        all.retain(|file| !self.settings.is_expired(file, wall_ms) || self.remove(file).is_err());
+        all.retain(|file| !self.is_expired(file, wall_ms) || self.remove(file).is_err());
         self.all = all;
     }
 

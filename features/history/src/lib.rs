@@ -11,6 +11,7 @@
 pub mod answers;
 mod bytes;
 mod csv;
+mod doubts;
 mod files;
 mod flood;
 mod gaps;

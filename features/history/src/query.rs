@@ -103,6 +103,19 @@ pub fn series_for(points: usize) -> usize {
     PLOT_SERIES_MAX.min(PLOT_SERIES_MAX * 500 / points.max(1))
 }
 
+/// The length of a page near `count` that does not end among messages of one place, because a cursor could not name the rest.
+/// The page is shorter, unless its first place alone has more.
+pub(crate) fn whole_places<'a, T, P: PartialEq>(
+    messages: &'a [T],
+    count: usize,
+    place: impl Fn(&'a T) -> P,
+) -> usize {
+    let is_end =
+        |at: &usize| messages.get(*at).is_none_or(|next| place(next) != place(&messages[at - 1]));
+    let shorter = (1..=count).rev().find(is_end);
+    shorter.or_else(|| (count + 1..=messages.len()).find(is_end).filter(|_| count > 0)).unwrap_or(0)
+}
+
 impl Query {
     /// The error is a sentence for the user.
     pub fn check(&self) -> Result<(), String> {
@@ -180,10 +193,12 @@ impl Part {
         loop {
             let json = serde_json::to_vec(&self).expect("its keys are texts and numbers");
             let deflated = bytes::deflate(&[&json], bytes::Effort::Thorough);
-            if deflated.len() <= WIRE_BYTES || self.messages.len().max(self.last.len()) <= 1 {
+            let half = whole_places(&self.messages, self.messages.len() / 2, |(stamp, _)| *stamp);
+            let is_shortest = (half == 0 || half == self.messages.len()) && self.last.len() <= 1;
+            if deflated.len() <= WIRE_BYTES || is_shortest {
                 return Base64::encode_string(&deflated);
             }
-            self.messages.truncate(self.messages.len() / 2);
+            self.messages.truncate(half);
             self.last.truncate(self.last.len() / 2);
             self.has_more = true;
         }

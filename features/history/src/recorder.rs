@@ -7,6 +7,7 @@ use std::sync::Arc;
 use outpost_model::Now;
 
 use crate::bytes::{BLOCK_BYTES, Effort, MAGIC};
+use crate::doubts::Doubts;
 use crate::files::{DAY_MS, File, Files, Folder, Kind, PERIOD_MS, Settings};
 use crate::flood;
 use crate::gaps::{self, Cause, Gap};
@@ -42,6 +43,10 @@ pub struct History {
     files: Files,
     /// The files of earlier runs are known. Until then nothing is written, because numbers could clash.
     is_listed: bool,
+    /// The number of the first log of this run.
+    first_number: u64,
+    /// The time of the last [`History::follow_date`].
+    dated: Now,
     log: Log,
     pending: Pending,
     /// Not on disk yet.
@@ -97,9 +102,17 @@ impl History {
     /// Rewrites the log of the last run, and restores the last values.
     pub fn open(folder: Arc<dyn Folder>, settings: Settings, now: Now) -> Self {
         let limit_bytes = settings.bytes_on(folder.room());
-        let all = Vec::new();
         let mut history = Self {
-            files: Files { folder, settings, all, removed_for_size: 0, removed_for_disk: 0 },
+            files: Files {
+                folder,
+                settings,
+                all: Vec::new(),
+                doubts: Doubts::default(),
+                removed_for_size: 0,
+                removed_for_disk: 0,
+            },
+            first_number: 0,
+            dated: now,
             is_listed: false,
             log: Log::new(1),
             pending: Pending::default(),
@@ -121,6 +134,7 @@ impl History {
         if let Err(error) = history.recover() {
             history.fail(&error);
         }
+        history.first_number = history.log.number;
         history.restore_last_values(now);
         history.end_last_run(now);
         history.watch(now);
@@ -134,11 +148,36 @@ impl History {
         }
     }
 
+    /// Takes the certainty of the date, after each batch. The retention of the messages under an uncertain date begins when the
+    /// date is certain. So does that of the messages of this run when the date leaps forward, which shows their date to be wrong.
+    pub fn follow_date(&mut self, is_uncertain: bool, now: Now) {
+        let before = std::mem::replace(&mut self.dated, now);
+        let expected_ms = before.wall_ms + now.mono_ms.saturating_sub(before.mono_ms);
+        if now.wall_ms > expected_ms + HOUR_MS && self.began_ms.is_some() {
+            self.files.doubts.begin(self.first_number);
+        }
+        if !is_uncertain && self.files.doubts.is_open() {
+            self.flush(now);
+            self.files.doubts.close(self.next_number(), now.wall_ms);
+        }
+        if !is_uncertain {
+            self.files.doubts.limit(now.wall_ms);
+        }
+        if self.is_listed
+            && let Err(error) = self.files.doubts.store(&*self.files.folder)
+        {
+            self.fail(&error);
+        }
+    }
+
     pub fn record(&mut self, message: &Incoming<'_>, now: Now) {
         let own = message.wall_ms << ORDER_BITS;
         let is_in_order = own > self.stamp || self.stamp - own > SMOOTHED_MS << ORDER_BITS;
         self.stamp = if is_in_order { own } else { self.stamp + 1 };
         self.enter_hour((self.stamp >> ORDER_BITS) / HOUR_MS, now);
+        if message.is_time_uncertain {
+            self.files.doubts.begin(self.log.number);
+        }
         self.add(message, self.stamp, false, now);
     }
 
@@ -146,10 +185,12 @@ impl History {
     pub fn record_late(&mut self, message: &Incoming<'_>, now: Now) {
         let Settings { messages_days, summaries_days, .. } = self.files.settings;
         let kept_ms = u64::from(messages_days.max(summaries_days)) * DAY_MS;
-        if message.wall_ms < now.wall_ms.saturating_sub(kept_ms) {
+        if message.is_time_uncertain {
+            self.files.doubts.cover(self.log.number);
+        } else if message.wall_ms < now.wall_ms.saturating_sub(kept_ms) {
             return; // retention would delete it at once
         }
-        // A page ends at a stamp, so messages of one millisecond from several nodes should differ.
+        // A page cannot end among equal stamps, so those of one millisecond should differ.
         let own = (message.wall_ms << ORDER_BITS) + 256 + self.figures.recorded % 512;
         self.end_batch();
         let last = self.last.stamp_of(message.topic);
@@ -266,7 +307,7 @@ impl History {
     /// All that a query needs, so that it can read while the history is written. `node` is this node's name.
     pub fn snapshot(&self, query: Query, node: &str, now: Now) -> Snapshot {
         let settings = &self.files.settings;
-        let kept = self.files.all.iter().filter(|file| !settings.is_expired(file, now.wall_ms));
+        let kept = self.files.all.iter().filter(|file| !self.files.is_expired(file, now.wall_ms));
         let mut snapshot = Snapshot::new(Arc::clone(&self.files.folder), query, node, now.wall_ms);
         if let Question::Last { after, limit } = snapshot.query.question.clone() {
             let oldest_ms = now.wall_ms.saturating_sub(u64::from(settings.messages_days) * DAY_MS);
@@ -316,6 +357,7 @@ impl History {
             self.files.all =
                 listed.iter().filter_map(|(name, bytes)| File::of(name, *bytes)).collect();
             self.files.all.sort();
+            self.files.doubts.restore(listed.iter().map(|(name, _)| name.as_str()));
             self.log = Log::new(self.next_number());
             self.is_listed = true;
         }
@@ -346,9 +388,9 @@ impl History {
 
     fn restore_last_values(&mut self, now: Now) {
         log::read(&self.log.blocks, &mut Restorer { table: &mut self.last, until_ms: u64::MAX });
-        let Files { all, settings, folder, .. } = &self.files;
+        let Files { all, folder, .. } = &self.files;
         let is_kept =
-            |file: &&File| file.kind == Kind::Messages && !settings.is_expired(file, now.wall_ms);
+            |file: &&File| file.kind == Kind::Messages && !self.files.is_expired(file, now.wall_ms);
         for file in all.iter().rev().filter(is_kept).take(RESTORED_FILES) {
             let mut restorer = Restorer { table: &mut self.last, until_ms: file.last_ms() };
             // The queries that need a damaged file report it.
@@ -546,6 +588,7 @@ impl History {
         let room = self.files.folder.room();
         self.limit_bytes = self.files.settings.bytes_on(room);
         self.files.expire(now, now.mono_ms >= self.leapt_ms + DAY_MS);
+        self.files.doubts.drop_unused(&self.files.all, self.log.number);
         let enough_bytes = self.files.settings.reserve_bytes.saturating_add(self.limit_bytes / 256);
         if self.lacks_room && room.is_some_and(|room| room.free_bytes > enough_bytes) {
             self.figures.problem = None;

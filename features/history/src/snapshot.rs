@@ -56,7 +56,7 @@ struct Page<'a> {
     after: Option<&'a Cursor>,
     limit: usize,
     newest_first: bool,
-    /// By rank, and by arrival for the equal stamps that a clock can give when it is set back.
+    /// By rank, and by arrival for equal stamps. A cursor is a stamp, so a page has all messages of a stamp or none.
     kept: BTreeMap<(u64, usize), (Arc<Source>, Entry)>,
     arrivals: usize,
     bytes: usize,
@@ -412,12 +412,22 @@ impl Visitor for Page<'_> {
             self.bytes += source.topic.len() + entry.payload.len();
             self.arrivals += 1;
             self.kept.insert((rank, self.arrivals), (Arc::clone(&source), entry));
-            while (self.kept.len() > self.limit || self.bytes > PAGE_BYTES)
-                && let Some(((rank, _), (source, entry))) = self.kept.pop_last()
-            {
+            self.shorten();
+        }
+    }
+}
+
+impl Page<'_> {
+    /// Drops the messages of the last stamps while the page is too long. The first stamp stays, however many messages it has.
+    fn shorten(&mut self) {
+        while (self.kept.len() > self.limit || self.bytes > PAGE_BYTES)
+            && let Some(&(last, _)) = self.kept.keys().next_back()
+            && self.kept.keys().next().is_some_and(|(first, _)| *first < last)
+        {
+            for (source, entry) in self.kept.split_off(&(last, 0)).into_values() {
                 self.bytes -= source.topic.len() + entry.payload.len();
-                self.cut = Some(rank);
             }
+            self.cut = Some(last);
         }
     }
 }

@@ -6,7 +6,6 @@ use serde_json::{Map, Value, json};
 use super::outbox::Parcel;
 use super::texts::Labels;
 use super::{Device, Inner};
-use crate::context::wall_ms;
 
 const NO_ANSWER: &str = "the device has not answered";
 const SHARED_LABEL: &str = "several values have this label";
@@ -25,13 +24,17 @@ impl Device {
             return;
         }
         let now_ms = self.context.now_ms();
+        let date = self.context.bus.date();
         let online_ms =
             inner.topics.online_since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
         if let Some(mut record) =
-            record(&self.config.name, (wall_ms(), online_ms), inner.topics.states(), missed)
+            record(&self.config.name, (date.unix_ms(), online_ms), inner.topics.states(), missed)
         {
             if self.config.interval_ms.unwrap_or(self.spec.interval_ms) == 0 {
                 record["on_change"] = true.into();
+            }
+            if date.is_uncertain() {
+                record["time_uncertain"] = true.into();
             }
             self.send_in_order(inner, Parcel::Poll(record.to_string().into()));
         }

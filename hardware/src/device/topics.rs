@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use outpost_model::{Quality, Reading};
+use outpost_model::{Date, Quality, Reading};
 use outpost_peripherals::sampling::{exceeds_deadband, next_period_ms};
 use tracing::{error, warn};
 
@@ -13,7 +13,6 @@ use super::outbox::{BUSY, Parcel};
 use super::texts::{Labels, labelled_resources};
 use super::{Device, Inner, text_resources};
 use crate::config::check_resources;
-use crate::context::wall_ms;
 use crate::{DeviceConfig, DeviceState, Event, Held, Readings, Report, Resource, Value};
 
 const AVAILABILITY: &str = "availability";
@@ -47,7 +46,9 @@ struct Slot {
     /// The next change confirms a command, so the dead-band does not apply to it.
     is_commanded: bool,
     /// The time of the reading `reported`, in milliseconds since 1970.
-    reported_ms: u64,
+    reported_at: Date,
+    /// No trusted clock had confirmed the time of `reading`.
+    is_time_uncertain: bool,
 }
 
 impl Topics {
@@ -69,7 +70,8 @@ impl Topics {
                 held_back: None,
                 is_pending: false,
                 is_commanded: false,
-                reported_ms: 0,
+                reported_at: Date::default(),
+                is_time_uncertain: false,
             }
         };
         let slots = resources.into_iter().map(slot).collect();
@@ -163,7 +165,10 @@ impl Slot {
     fn payload(&self, has_timestamp: bool) -> String {
         match &self.reported {
             Some(value) if has_timestamp => {
-                format!(r#"{{"value":{},"time_ms":{}}}"#, value.to_json(), self.reported_ms)
+                let time_ms = self.reported_at.unix_ms();
+                let mark =
+                    if self.reported_at.is_uncertain() { r#","time_uncertain":true"# } else { "" };
+                format!(r#"{{"value":{},"time_ms":{time_ms}{mark}}}"#, value.to_json())
             }
             value => value.as_ref().map_or_default(Value::to_string),
         }
@@ -218,7 +223,8 @@ impl Device {
     }
 
     pub(super) fn publish_values(&self, inner: &mut Inner, values: Vec<(usize, Value)>) {
-        let time_ms = Some(wall_ms());
+        let date = self.context.bus.date();
+        let time_ms = Some(date.unix_ms());
         for (index, value) in values {
             let slot = &mut inner.topics.slots[index];
             if let Some(number) = value.as_f64().filter(|number| !number.is_finite()) {
@@ -237,6 +243,7 @@ impl Device {
                 quality: Quality::Good,
                 cause: None,
             };
+            slot.is_time_uncertain = date.is_uncertain();
             slot.is_commanded &= !is_news;
             if let Some(total) = value.as_i64().filter(|_| slot.resource.is_total) {
                 let name = slot.resource.name.clone();
@@ -298,7 +305,7 @@ impl Device {
         let slot = &mut inner.topics.slots[index];
         slot.reported = Some(value.clone());
         slot.held_back = None;
-        slot.reported_ms = slot.reading.time_ms.unwrap_or(0);
+        slot.reported_at = Date::new(slot.reading.time_ms.unwrap_or(0), slot.is_time_uncertain);
         if inner.topics.announced == Some(true) {
             self.context.emit(|| Event::Reading {
                 device: Arc::clone(&self.config),

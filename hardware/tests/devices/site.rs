@@ -139,6 +139,10 @@ pub struct TestBus {
 }
 
 impl Bus for TestBus {
+    fn date(&self) -> outpost_model::Date {
+        outpost_model::Date::new(outpost_system::clock::now().wall_ms, false)
+    }
+
     fn publish(&self, topic: &str, payload: Bytes, retain: bool) -> Result<(), BusFull> {
         if self.is_full.load(Ordering::SeqCst) {
             return Err(BusFull);

@@ -162,7 +162,9 @@ impl Snapshot {
         let leaves =
             leaves.as_ref().map(|it| ("leaves", format!("{} of {} linked", it.linked, it.all)));
         let modes = self.modes().map(|modes| ("modes", modes));
+        let clock = self.health.clock.as_ref().map(outpost_problems::describe_clock);
         rows.into_iter()
+            .chain(clock.map(|it| ("clock", it)))
             .chain(self.backlog().map(|it| ("backlog", it)))
             .chain(share)
             .chain(leaves)

@@ -53,9 +53,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         fixed_interest: cluster
             .filter(|cluster| cluster.hub.is_none())
             .map_or_default(crate::config::Cluster::fixed_interest),
-        machine_clock: crate::system::clock::machine_clock(
-            cluster.is_some_and(|it| it.hub.is_some()),
-        ),
+        machine_clock: machine_clock(cluster.is_some_and(|it| it.hub.is_some())),
         keeps_qos0: cluster.is_some_and(|cluster| cluster.hub.is_some() && cluster.keep_qos0),
         relays: cluster.is_some_and(|cluster| cluster.relay),
         local_clients: cluster.map_or_default(|it| it.local_clients.clone()),
@@ -144,5 +142,15 @@ pub(crate) fn shadow_config(config: &Config, node: NodeId) -> ShadowConfig {
         },
         hlc_ahead_ms_max: CLOCK_AHEAD_MS_MAX,
         rules: config.shadows.rules(),
+    }
+}
+
+fn machine_clock(is_leaf: bool) -> outpost_actors::shard::MachineClock {
+    let (boot, uptime_less_mono_ms) = crate::system::clock::boot();
+    outpost_actors::shard::MachineClock {
+        boot,
+        uptime_less_mono_ms,
+        is_synchronized: crate::system::clock::is_synchronized(),
+        needs_comparison: is_leaf,
     }
 }

@@ -1,6 +1,7 @@
 //! Parts of the node that do not work: their list, retries, and the validity of certificates.
 
 pub mod certificates;
+pub(crate) mod clock;
 pub mod modes;
 pub mod problems;
 pub mod retry;

@@ -124,6 +124,7 @@ mod tests {
             node: "edge-1".into(),
             version: "0.1.0".into(),
             commit: None,
+            clock: None,
             config_disk: outpost_api::config::DiskStatus::default(),
             config_sha256: String::new(),
             uptime_s: 9,

@@ -89,6 +89,7 @@ impl Modes {
         self.problems.set_mode(Mode::FailingPath, self.cluster.failing_paths());
         // Set each time, because a shard that has restarted sheds nothing.
         let steps = seen.steps;
+        // This call at every beat also shows the shard that the node is not frozen.
         let asked = self.data_thread.with(move |shard, _| {
             shard.set_shed(steps);
             (Times::now(), shard.pressure(), shard.absent_peers())

@@ -91,7 +91,7 @@ fn read(path: &Path) -> Option<Keys> {
 fn changed_ms(path: &Path) -> u64 {
     let changed = std::fs::metadata(path).and_then(|file| file.modified()).ok();
     // A time in the future is from a wrong clock, and says nothing.
-    let changed = changed.filter(|time| time.elapsed().is_ok());
+    let changed = changed.filter(|time| *time <= crate::system::clock::machine_time());
     let since_1970 = changed.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     since_1970.unwrap_or_default().as_millis() as u64
 }

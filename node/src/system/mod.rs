@@ -2,7 +2,6 @@
 
 pub mod allocator;
 pub mod blocking;
-pub mod clock;
 pub mod cpu;
 mod groups;
 pub mod memory;
@@ -13,3 +12,5 @@ pub mod systemd;
 pub mod tasks;
 pub mod terminal;
 pub mod thread_guard;
+
+pub use outpost_system::clock;

@@ -1,7 +1,6 @@
 //! The next device of a removed name inherits nothing, whichever way the name was removed.
 
 use std::net::SocketAddr;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use outpost_node::config::{Access, Acl, Config};
 use outpost_security::devices::{KeyHash, KeyId};
@@ -290,7 +289,7 @@ async fn the_held_value_of_a_removed_sensor_ends_in_rules_and_in_the_history() {
     }
     reaches(api, "mean", "/state_keys", 2).await;
     ask(api, "DELETE", DEVICE, "").await;
-    let removed_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+    let removed_ms = u128::from(outpost_system::clock::wall_us() / 1_000);
     reaches(api, "mean", "/state_keys", 0).await;
     let fields = async |since: String| {
         let path = format!("/api/v1/history/fields?topic=dev/%2B/kw&since={since}");

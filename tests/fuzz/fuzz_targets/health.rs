@@ -4,10 +4,10 @@
 #![no_main]
 
 use outpost_health::{Health, STATE_ROWS, Settings};
-use outpost_model::Now;
+use outpost_model::Time;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let mut health = Health::new("cloud", Settings::default(), 1, Now { mono_ms: 0, wall_ms: 0 });
+    let mut health = Health::new("cloud", Settings::default(), 1, Time::default());
     health.restore(&[STATE_ROWS, b"dpump"].concat(), bytes);
     health.handle_restored();
     health.set_overview(true);

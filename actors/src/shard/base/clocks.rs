@@ -2,21 +2,24 @@
 //!
 //! Messages, sessions and wills age by [`outpost_model::age_clock`], which no setting moves.
 //! `Shard::now` and stamps in queues use it. Retained messages and displayed times use the wall
-//! clock. `clocks/times.rs` corrects the times of readings.
+//! clock. `clocks/times.rs` corrects the times of readings, and gives the date that the other parts of the node read.
 
 mod leaps;
+mod observed;
 pub(crate) mod times;
 
 use std::sync::Arc;
 
 use outpost_bridge::age;
 use outpost_model::age_clock::{AgeClock, ClockSet, SavedAges};
-use outpost_model::{Hlc, HlcClock, Message, Now};
+use outpost_model::node_time::{Observed, Stamp};
+use outpost_model::{Hlc, HlcClock, Message, Now, Time};
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, AgesRecord};
 use crate::shard::base::clocks::leaps::Leaps;
-use crate::shard::base::clocks::times::Times;
+use crate::shard::base::clocks::observed::ObservedClock;
+use crate::shard::base::clocks::times::{EndRecord, Times};
 use crate::shard::base::config::ShardConfig;
 use crate::shard::base::journal::Journal;
 
@@ -40,6 +43,7 @@ pub(crate) struct Clocks {
     /// The first minutes after the start are over, or nothing waited then; see [`outpost_model::age_clock`].
     has_settled_ages: bool,
     times: Times,
+    observed: ObservedClock,
 }
 
 impl Clocks {
@@ -50,6 +54,7 @@ impl Clocks {
             ages: AgeClock::begin(None, 0, now),
             has_settled_ages: false,
             times: Times::new(),
+            observed: ObservedClock::begin(Observed::default(), now),
         }
     }
 
@@ -67,7 +72,8 @@ impl Clocks {
         let mut kept: Option<AgesRecord> = read_row("age", AGES_KEY, journal, warn)?;
         let spans = kept.as_mut().and_then(|record| record.spans.take()).unwrap_or_default();
         self.ages = AgeClock::begin(kept.map(SavedAges::from), floor_ms, now);
-        let end = read_row("last stamp", times::END_KEY, journal, warn)?;
+        let end: Option<EndRecord> = read_row("last stamp", times::END_KEY, journal, warn)?;
+        self.observed = ObservedClock::begin(end.map_or_default(EndRecord::observed_after), now);
         self.begin_times(&spans, end, next_seq, config, self.time(now));
         self.leaps.before =
             read_row("clock leap", leaps::LEAPS_KEY, journal, warn)?.unwrap_or_default();
@@ -77,6 +83,25 @@ impl Clocks {
     /// Takes the driver's time. `Some`: the wall clock was set since the last call.
     pub(crate) fn observe(&mut self, now: Now) -> Option<ClockSet> {
         self.ages.observe(now)
+    }
+
+    /// The driver has not called the shard for so long.
+    pub(crate) fn handle_gap(&mut self, gap_ms: u64) {
+        self.observed.handle_gap(gap_ms);
+    }
+
+    pub(crate) fn observed(&self, now: Now) -> Observed {
+        self.observed.at(now)
+    }
+
+    /// All clocks at this time of `Shard::now`.
+    pub(crate) fn node_time(&self, now: Now) -> Time {
+        Time {
+            mono_ms: now.mono_ms,
+            stamp: Stamp::from_ms(now.wall_ms),
+            observed: self.observed(now),
+            date: self.date(now),
+        }
     }
 
     /// At start: new stamps are above this one.
@@ -148,7 +173,7 @@ impl Clocks {
 
     /// Stores the time when due, only together with other rows.
     pub(crate) fn keep_ages<H>(&mut self, is_due: bool, journal: &mut Journal<H>, now: Now) {
-        self.times.keep_end(journal, now);
+        self.times.keep_end(self.observed(now), journal, now);
         if let Some(kept) = self.ages.save_due(is_due, self.wall_now(now)) {
             let mut record = AgesRecord::from(kept);
             record.spans = Some(self.times.records(now));

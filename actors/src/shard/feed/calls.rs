@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_bridge::age;
-use outpost_membership::timeline::property::StatedTime;
 use outpost_model::{NodeId, Now};
 use outpost_store::Space;
 use serde_json::{Value, json};
@@ -171,7 +170,7 @@ impl Shard {
         self.set_now(now);
         rows.into_iter().for_each(|(key, value)| self.write_reader_row(key, value));
         for event in events {
-            self.raise_health(event);
+            self.raise_health(event, None);
             self.run_cells(); // a mailbox is not made for all alarms at once
         }
     }
@@ -223,11 +222,10 @@ impl Shard {
         }
         if local.retain || local.expiry_s.is_some() {
             // Such a result is accepted as new, and a command must still be as old as its cause.
-            let age_ms = self.clocks.wall_ms(self.now).saturating_sub(origin.wall_ms);
+            let age_ms = self.clocks.date(self.now).unix_ms().saturating_sub(origin.wall_ms);
             age::add(&local.topic, &mut local.properties, age_ms);
         }
-        let cause = StatedTime { wall_ms: origin.wall_ms, is_uncertain: origin.is_time_uncertain };
-        self.clocks.date_result(&mut local.properties, cause);
+        self.clocks.date_result(&mut local.properties, &origin, self.now);
         self.feeds.result = Some(origin);
         let routed = self.route_local(local, Audience::All, 0);
         self.feeds.result = None;
@@ -249,18 +247,13 @@ impl Shard {
     ) -> Result<(), &'static str> {
         self.set_now(now);
         // On any topic, because a rule may make a command of the message.
-        let written_ms = written_ms
-            .filter(|ms| *ms <= self.clocks.wall_ms(self.now).saturating_add(CLOCK_AHEAD_MS_MAX));
-        let age_ms =
-            written_ms.map_or(age::UNKNOWN, |ms| self.clocks.wall_ms(self.now).saturating_sub(ms));
+        let wall_ms = self.clocks.date(self.now).unix_ms();
+        let written_ms = written_ms.filter(|ms| *ms <= wall_ms.saturating_add(CLOCK_AHEAD_MS_MAX));
+        let age_ms = written_ms.map_or(age::UNKNOWN, |ms| wall_ms.saturating_sub(ms));
         age::set(local.properties.get_or_insert_default(), age_ms, "");
         self.publish_result(
             local,
-            ResultOrigin {
-                lineage,
-                wall_ms: self.clocks.wall_ms(self.now),
-                ..ResultOrigin::default()
-            },
+            ResultOrigin { lineage, wall_ms, ..ResultOrigin::default() },
             now,
         )
     }

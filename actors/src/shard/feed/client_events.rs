@@ -69,7 +69,7 @@ impl Shard {
         expiry_s: u32,
     ) {
         let Some(found) = self.feeds.connected(conn, &self.connections) else { return };
-        let found = Connected { wall_ms: Some(self.clocks.wall_ms(self.now)), ..found };
+        let found = Connected { wall_ms: Some(self.clocks.date(self.now).unix_ms()), ..found };
         if self.feeds.watched.disconnects {
             self.feeds.connects.insert(session, found);
         }
@@ -136,7 +136,7 @@ impl Shard {
             json!({
                 "event": "client.disconnected",
                 "reason": emqx,
-                "disconnected_at": parts.clocks.wall_ms(parts.now),
+                "disconnected_at": parts.clocks.date(parts.now).unix_ms(),
                 "connected_at": found.and_then(|found| found.wall_ms),
                 "peername": found.map(|found| found.remote),
                 "proto_name": found.map(|found| protocol_name(found.version)),

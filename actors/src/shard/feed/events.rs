@@ -1,8 +1,9 @@
 //! Events on the topics of EMQX and AWS IoT. Feeds take them from the node only. Subscribers get none but [`ALARM`].
 
 use bytes::Bytes;
+use outpost_membership::timeline::property::StatedTime;
 use outpost_model::topic::{check_name, pattern_matches};
-use outpost_model::{Now, QoS};
+use outpost_model::{Date, Now, QoS};
 use serde_json::{Value, json};
 
 use crate::channel::Recipient;
@@ -120,8 +121,12 @@ impl Shard {
         qos: QoS,
         from: Option<SessionId>,
     ) {
+        self.add_to_feeds(feeds, LocalPublish { qos, ..LocalPublish::new(topic, json) }, from);
+    }
+
+    fn add_to_feeds(&mut self, feeds: &[SessionId], event: LocalPublish, from: Option<SessionId>) {
         let message = unrouted_message(
-            LocalPublish { qos, ..LocalPublish::new(topic, json) },
+            event,
             &mut self.journal,
             &mut self.ledger,
             self.now,
@@ -156,16 +161,32 @@ impl Shard {
         }
     }
 
-    pub(crate) fn raise_health(&mut self, mut event: Value) {
-        if is_alarm(&event) {
-            self.raise(ALARM, None, |_| event.clone());
-            if event["timestamp"].is_null() {
-                event["timestamp"] = self.clocks.wall_ms(self.now).into();
-            }
-            // The ledger counts a refusal.
-            _ = self.route_local(LocalPublish::new(ALARM, event.to_string()), Audience::All, 0);
+    /// `earlier` is the time of an event that has waited at a leaf. Such an event has its `timestamp` already.
+    pub(crate) fn raise_health(&mut self, mut event: Value, earlier: Option<StatedTime>) {
+        if event["timestamp"].is_null() {
+            write_date(&mut event, self.clocks.date(self.now));
         }
-        self.raise(HEALTH, None, |_| event);
+        let json = Bytes::from(event.to_string());
+        let message = |topic| {
+            let mut message = LocalPublish::new(topic, json.clone());
+            if let Some(time) = earlier {
+                time.write(message.properties.get_or_insert_default());
+            }
+            message
+        };
+        if is_alarm(&event) {
+            self.raise_message(message(ALARM));
+            // The ledger counts a refusal.
+            _ = self.route_local(message(ALARM), Audience::All, 0);
+        }
+        self.raise_message(message(HEALTH));
+    }
+
+    fn raise_message(&mut self, event: LocalPublish) {
+        let feeds = self.readers_of(&event.topic);
+        if !feeds.is_empty() {
+            self.add_to_feeds(&feeds, event, None);
+        }
     }
 }
 
@@ -190,7 +211,7 @@ impl Shard {
         }
         let mut event = fields(self);
         if event["timestamp"].is_null() {
-            event["timestamp"] = self.clocks.wall_ms(self.now).into();
+            write_date(&mut event, self.clocks.date(self.now));
         }
         if let Some(slot) = from.filter(|_| topic.starts_with("$events/")) {
             let slot = &self.sessions[slot];
@@ -216,6 +237,16 @@ impl Shard {
             .filter_map(feed)
             .filter(reads)
             .collect()
+    }
+}
+
+/// Gives an event its `timestamp`, and `time_uncertain` if that time is.
+pub(super) fn write_date(event: &mut Value, date: Date) {
+    event["timestamp"] = date.unix_ms().into();
+    if date.is_uncertain() {
+        event["time_uncertain"] = true.into();
+    } else if let Some(fields) = event.as_object_mut() {
+        fields.remove("time_uncertain");
     }
 }
 

@@ -194,6 +194,8 @@ fn unpack(parcel: &Message, clocks: &Clocks) -> Option<FeedEntry> {
         is_time_uncertain: false,
         shift_ms: 0,
         arrived_ms: None,
+        observed: None,
+        stamp: None,
         source: Some(parcel.id.node),
         remote,
         message: Arc::new(message),

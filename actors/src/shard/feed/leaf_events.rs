@@ -1,11 +1,12 @@
 //! The events about the health of a leaf's devices go up like messages, so that the rules and sinks of the hub get them too.
 
-use outpost_model::{Message, NodeId, Share};
+use outpost_membership::timeline::EXACT_MS;
+use outpost_model::{Date, Message, NodeId, Share};
 use serde_json::Value;
 
-use super::events::{HEALTH, is_alarm};
+use super::events::{HEALTH, is_alarm, write_date};
 use crate::shard::feed::write::unrouted_message;
-use crate::shard::{LocalPublish, Outboxes, Peers};
+use crate::shard::{LocalPublish, Outboxes, Peers, Shard};
 
 /// A real event has under 2 KB.
 const EVENT_BYTES: usize = 32 << 10;
@@ -19,7 +20,7 @@ impl Outboxes<'_> {
         for event in events.iter().filter(|event| is_linked || is_alarm(event)) {
             if has_thing(&share, &event["device"]) {
                 let mut event = event.clone();
-                event["timestamp"] = self.clocks.wall_ms(self.now).into();
+                write_date(&mut event, self.clocks.date(self.now));
                 let message = unrouted_message(
                     LocalPublish::new(HEALTH, event.to_string()),
                     self.journal,
@@ -30,6 +31,23 @@ impl Outboxes<'_> {
                 self.enqueue_peer(hub, true, None, false, message);
             }
         }
+    }
+}
+
+impl Shard {
+    /// Raises the event of a leaf at the time of its message. That time has the corrections which the leaf has learned since.
+    pub(crate) fn raise_health_of_leaf(&mut self, mut event: Value, sent: &Message) {
+        let time = self.clocks.date_of(sent, self.now);
+        let stated_ms = event["timestamp"].as_u64().unwrap_or(time.wall_ms);
+        let is_exact = stated_ms.abs_diff(time.wall_ms) <= EXACT_MS;
+        let date_ms = if is_exact { stated_ms } else { time.wall_ms };
+        if let Some(since_ms) = event["since"].as_u64() {
+            event["since"] = since_ms.saturating_add(date_ms).saturating_sub(stated_ms).into();
+        }
+        write_date(&mut event, Date::new(date_ms, time.is_uncertain));
+        let waited_ms = self.clocks.date(self.now).unix_ms().abs_diff(time.wall_ms);
+        let earlier = (time.is_uncertain || waited_ms > EXACT_MS).then_some(time);
+        self.raise_health(event, earlier);
     }
 }
 

@@ -183,8 +183,8 @@ impl Feeds {
             "qos": message.map(|message| message.qos as u8),
             "flags": { "dup": false, "retain": message.is_some_and(|message| message.retain) },
             "pub_props": { "User-Property": pairs.collect::<Map<_, _>>() },
-            "publish_received_at": message.map(|message| clocks.accepted_ms(message)),
-            "timestamp": clocks.wall_ms(now),
+            "publish_received_at": message.map(|message| clocks.date_of(message, now).wall_ms),
+            "timestamp": clocks.date(now).unix_ms(),
         });
         if *fate != Fate::Unwanted {
             let from = self.messages.publishers.get(&id.seq).filter(|_| id.node == config.node);

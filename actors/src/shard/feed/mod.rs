@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use outpost_model::node_time::{Observed, Stamp};
 use outpost_model::{Message, NodeId, QoS, TopicFilter};
 
 pub use events::{ALARM, EVENT_TOPICS, is_event_topic};
@@ -67,7 +68,11 @@ pub struct FeedEntry {
     pub shift_ms: u16,
     /// Arrival in this feed, if `wall_ms` is an earlier time: the entry is from another node, or the result of a rule.
     pub arrived_ms: Option<u64>,
-    /// The node that has sent such an entry. For the result of a message of this node, it is this node.
+    /// For a rule: the observed time at the arrival in this feed. The entries of an earlier release have none.
+    pub observed: Option<Observed>,
+    /// The stamp of that arrival, if it was in this process. A stamp shows the reader where the date has stepped.
+    pub stamp: Option<Stamp>,
+    /// The node that has sent an entry with `arrived_ms`. For the result of a message of this node, it is this node.
     pub source: Option<NodeId>,
     pub message: Arc<Message>,
     /// The publisher. `None` for messages of the node itself, and for those of other nodes unless a feed has forwarded them.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use outpost_membership::timeline::property::StatedTime;
 use outpost_model::{MessageId, NodeId, Now};
 use outpost_telemetry::{Step, Subject};
 
@@ -87,19 +88,22 @@ impl Shard {
             bytes += entry.message.cost_bytes();
             fits
         });
-        Ok(self.dated(session, entries))
+        Ok(self.dated(entries))
     }
 
-    fn dated(&self, session: SessionId, mut entries: Vec<FeedEntry>) -> Vec<FeedEntry> {
-        let is_of_rule = self.feeds.is_of_rule(session);
+    /// Turns the stored times into dates.
+    fn dated(&self, mut entries: Vec<FeedEntry>) -> Vec<FeedEntry> {
         for entry in &mut entries {
-            if let Some(time) =
-                self.clocks.time_of_entry(&entry.message, entry.seq, entry.wall_ms, is_of_rule)
-            {
-                let by_ms = time.wall_ms.wrapping_sub(entry.wall_ms).cast_signed();
-                entry.arrived_ms = entry.arrived_ms.map(|ms| ms.saturating_add_signed(by_ms));
-                entry.wall_ms = time.wall_ms;
-                entry.is_time_uncertain = time.is_uncertain;
+            let seq = entry.seq;
+            let date = |wall_ms| self.clocks.date_in_feed(seq, wall_ms);
+            entry.stamp = self.clocks.stamp_in_feed(seq, entry.arrived_ms.unwrap_or(entry.wall_ms));
+            entry.arrived_ms = entry.arrived_ms.map(|wall_ms| date(wall_ms).unix_ms());
+            if let Some(stated) = StatedTime::of(&entry.message) {
+                entry.is_time_uncertain = stated.is_uncertain;
+            } else {
+                let date = date(entry.wall_ms);
+                entry.wall_ms = date.unix_ms();
+                entry.is_time_uncertain = date.is_uncertain();
             }
             self.clocks.count_time(entry.is_time_uncertain);
         }
@@ -163,7 +167,7 @@ impl Shard {
                 break;
             }
         }
-        Ok(self.dated(session, entries))
+        Ok(self.dated(entries))
     }
 
     /// Deletes one entry of [`Shard::read_feed_ahead`].
@@ -305,6 +309,8 @@ impl Shard {
             is_time_uncertain: false,
             shift_ms: entry.as_ref().and_then(|entry| entry.shift_ms).unwrap_or(0),
             arrived_ms: entry.as_ref().and_then(|entry| entry.arrived_ms),
+            observed: entry.as_ref().and_then(|entry| entry.observed),
+            stamp: None,
             source: entry.as_ref().and_then(|entry| entry.source).map(NodeId),
             remote: entry.as_ref().and_then(|entry| entry.remote),
             message,

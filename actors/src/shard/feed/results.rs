@@ -3,16 +3,14 @@
 //! Results are never refused for lack of room, since half a batch cannot be taken back. The reader asks for room before it
 //! reads on, so a queue exceeds its limit by one batch at most.
 
-use std::sync::Arc;
-
 use outpost_bridge::age;
 use outpost_flow::Pressure;
-use outpost_membership::timeline::property::StatedTime;
 use outpost_model::{Message, Now};
 use outpost_mqtt::packet::Publish;
 
 use super::FeedEntry;
 use crate::channel::Recipient;
+use crate::rules::ResultOrigin;
 use crate::shard::feed::write::unrouted_message;
 use crate::shard::{Clocks, Feeds, LocalPublish, Sessions, Shard, ShardConfig, Why};
 
@@ -31,8 +29,9 @@ impl Feeds {
     /// too. Expiry and retained messages count from now.
     pub(crate) fn acceptance_ms(&self, publish: &Publish, clocks: &Clocks, now: Now) -> u64 {
         let result = self.result.as_ref().filter(|_| !publish.retain && publish.expiry_s.is_none());
-        let age_ms = result.map_or(0, |result| clocks.wall_ms(now).saturating_sub(result.wall_ms));
-        now.wall_ms.saturating_sub(age_ms)
+        let age_ms =
+            |result: &ResultOrigin| clocks.date(now).unix_ms().saturating_sub(result.wall_ms);
+        now.wall_ms.saturating_sub(result.map_or(0, age_ms))
     }
 
     pub(crate) fn feed_refuses(
@@ -94,16 +93,18 @@ impl Why<'_> {
 }
 
 impl Shard {
-    /// Adds a result to one feed. `false`: there is no such feed.
+    /// Adds a result to one feed. `publisher` may name the publisher in the entry. `false`: there is no such feed.
     pub fn append_result(
         &mut self,
         feed: &str,
-        local: LocalPublish,
-        origin: impl FnOnce(&mut FeedEntry),
+        mut local: LocalPublish,
+        origin: &ResultOrigin,
+        publisher: impl FnOnce(&mut FeedEntry),
         now: Now,
     ) -> bool {
         self.set_now(now);
         let Some(session) = self.feeds.find(feed) else { return false };
+        self.clocks.date_result(&mut local.properties, origin, self.now);
         let message = unrouted_message(
             local,
             &mut self.journal,
@@ -112,12 +113,10 @@ impl Shard {
             &mut self.message_ids,
         );
         let mut entry = self.new_entry(session, &message, None);
-        entry.arrived_ms = Some(entry.wall_ms);
+        entry.wall_ms = self.clocks.result_ms(&message, origin.wall_ms, self.now);
+        entry.arrived_ms = Some(self.clocks.wall_ms(self.now));
         entry.source = Some(self.config.node);
-        origin(&mut entry);
-        let cause = StatedTime { wall_ms: entry.wall_ms, is_uncertain: entry.is_time_uncertain };
-        drop(message); // the entry has the only reference now
-        self.clocks.date_result(&mut Arc::make_mut(&mut entry.message).properties, cause);
+        publisher(&mut entry);
         self.add_entry(session, entry, true);
         true
     }

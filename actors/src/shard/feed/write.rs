@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use outpost_flow::QueueFull;
+use outpost_membership::timeline::property::StatedTime;
 use outpost_model::{Message, Now, QoS};
 use outpost_mqtt::window::Outbound;
 use outpost_telemetry::Step;
@@ -38,6 +39,7 @@ impl Sessions {
                 wall_ms: entry.wall_ms,
                 shift_ms: Some(entry.shift_ms).filter(|ms| *ms > 0),
                 arrived_ms: entry.arrived_ms,
+                observed: entry.observed,
                 source: entry.source.map(|node| node.0),
                 remote: entry.remote,
                 client_id: entry.client_id.as_deref().map(Into::into),
@@ -91,13 +93,19 @@ impl Shard {
             && message.id.node == self.config.node
             && self.peers.is_leaf(message.origin().node);
         let sender = if is_of_leaf { message.origin().node } else { message.id.node };
-        let accepted_ms = self.clocks.accepted_ms(message);
+        let wall_ms = result.map_or_else(
+            || self.clocks.accepted_ms(message),
+            |result| self.clocks.result_ms(message, result.wall_ms, self.now),
+        );
+        let has_earlier_time = is_passed_on || StatedTime::of(message).is_some();
         FeedEntry {
             seq,
-            wall_ms: result.map_or(accepted_ms, |result| result.wall_ms),
+            wall_ms,
             is_time_uncertain: false,
             shift_ms: 0,
-            arrived_ms: is_passed_on.then(|| self.clocks.wall_ms(self.now)),
+            arrived_ms: has_earlier_time.then(|| self.clocks.wall_ms(self.now)),
+            observed: None,
+            stamp: None,
             source: result.and_then(|result| result.source).or(is_passed_on.then_some(sender)),
             remote: from.and_then(|slot| Some(self.connections.get(slot.conn?)?.remote())),
             message: Arc::clone(message),
@@ -116,7 +124,9 @@ impl Shard {
         mut entry: FeedEntry,
         is_admitted: bool,
     ) {
-        if !self.feeds.is_of_rule(session) {
+        if self.feeds.is_of_rule(session) {
+            entry.observed = Some(self.clocks.observed(self.now));
+        } else {
             entry.shift_ms = self.feeds.moments.shift_ms(entry.wall_ms, entry.seq);
         }
         let message = &entry.message;

@@ -180,6 +180,27 @@ fn the_property_holds_a_time_and_its_mark() {
     }
 }
 
+#[test]
+fn a_lone_node_takes_the_first_setting_forward_and_a_return_for_corrections() {
+    let errors_h = |settings_h: &[i64]| {
+        let mut gateway = Gateway::new(START_MS - 3 * HOUR_MS);
+        gateway.timeline = Timeline::begin(Vec::new(), 1, gateway.moment(), Basis::Own);
+        gateway.read();
+        for error_h in settings_h {
+            gateway.pass(HOUR_MS);
+            gateway.wall_ms = gateway.true_ms.saturating_add_signed(error_h * signed(HOUR_MS));
+            gateway.timeline.observe(gateway.moment(), Basis::Own);
+            gateway.read();
+        }
+        gateway.errors().into_iter().flatten().map(|ms| ms / signed(HOUR_MS)).collect::<Vec<_>>()
+    };
+    assert_eq!(errors_h(&[0]), [0, 0]);
+    assert_eq!(errors_h(&[0, 5]), [0, 0, 5], "a second setting moves nothing");
+    assert_eq!(errors_h(&[0, 5, 0]), [0; 4]);
+    assert_eq!(errors_h(&[0, -9, 0]), [0; 4]);
+    assert_eq!(errors_h(&[-9]), [-3, -9], "nor does a setting back");
+}
+
 struct Reading {
     at: Moment,
     boot: u64,

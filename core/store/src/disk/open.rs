@@ -481,6 +481,7 @@ fn check_rows(
 }
 
 /// A random id: the keys of a `RandomState` come from the operating system; time and process id separate two forks.
+#[expect(clippy::disallowed_methods, reason = "the time is only entropy here")]
 fn draw_id() -> u64 {
     std::hash::RandomState::new().hash_one((std::time::SystemTime::now(), std::process::id()))
 }

@@ -293,6 +293,10 @@ impl Rows {
     /// The description in the engine's format, sorted by name.
     fn description(&self, id: u64, end: u64, compression: CompressionType) -> Vec<InternalValue> {
         let number = |number: u64| number.to_le_bytes().to_vec();
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the engine dates its files by the machine's clock"
+        )]
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
         let xxh3 = vec![0];
         let items = [

@@ -42,11 +42,16 @@ struct Client {
     will: Option<(String, Vec<u8>)>,
 }
 
+/// A restart takes no time here, so all of it is observed.
+fn time(now: Now) -> outpost_model::Time {
+    outpost_model::Time { mono_ms: now.mono_ms, ..outpost_model::Time::undisturbed(now.wall_ms) }
+}
+
 impl Node {
     pub fn new(mode: Mode) -> Self {
         let now = Now { mono_ms: 0, wall_ms: 1_800_000_000_000 };
         Self {
-            health: Health::new("home", Settings::default(), 0, now),
+            health: Health::new("home", Settings::default(), 0, time(now)),
             listener: Listener::default(),
             rules: Rules::default(),
             options: Options { mode, ..Options::default() },
@@ -147,7 +152,7 @@ impl Node {
         }
         let ms = seconds * 1_000;
         self.now = Now { mono_ms: self.now.mono_ms + ms, wall_ms: self.now.wall_ms + ms };
-        self.health.set_time(self.now);
+        self.health.set_time(time(self.now));
     }
 
     /// The events without their repeats, up to so many seconds from now, such as `Hall: lost`.
@@ -158,10 +163,10 @@ impl Node {
 
     /// All connections end, and the node starts from its disk.
     pub fn restart(&mut self) {
-        self.health.save_times();
+        self.health.handle_stop();
         self.step(1);
         self.clients.clear();
-        self.health = Health::new("home", Settings::default(), self.now.mono_ms, self.now);
+        self.health = Health::new("home", Settings::default(), self.now.mono_ms, time(self.now));
         self.listener = Listener::default();
         for (key, value) in &self.disk {
             assert!(!key.starts_with(STATE_ROWS) || self.health.restore(key, value));

@@ -146,7 +146,8 @@ impl Images {
         let needed = self.needed_files();
         let mut stored = 0;
         for (file, found) in self.0.folder.files()? {
-            if needed.contains(&file) || found.modified()?.elapsed().unwrap_or_default() < age {
+            let written = outpost_system::clock::machine_time().duration_since(found.modified()?);
+            if needed.contains(&file) || written.unwrap_or_default() < age {
                 stored += found.len();
             } else {
                 info!("firmware: removing the file {file}, which no release names");

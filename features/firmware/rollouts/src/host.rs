@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::ops::Bound;
 use std::pin::Pin;
-use std::time::UNIX_EPOCH;
 
 use outpost_model::Now;
 use outpost_rollout_plan::{Row, Summary};
@@ -96,7 +95,7 @@ impl Default for MemoryHost {
 
 impl Host for MemoryHost {
     fn now(&self) -> Now {
-        let wall_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        let wall_ms = outpost_system::clock::now().wall_ms;
         Now { mono_ms: self.started.elapsed().as_millis() as u64, wall_ms }
     }
 

@@ -10,6 +10,7 @@ mod leaves;
 mod member_alarms;
 mod node;
 mod nodes;
+mod pauses;
 mod restarts;
 mod tree;
 mod values;

@@ -6,7 +6,8 @@ use outpost_health::{
     Alarm, Cause, Ending, Health, Id, Opened, Profile, Protocol, Published, STATE_ROWS, Settings,
     Source, TopicPattern, Values, watch_key,
 };
-use outpost_model::Now;
+use outpost_model::node_time::Observed;
+use outpost_model::{Date, Now, Time};
 use serde_json::Value;
 
 pub const STEP_MS: u64 = 200;
@@ -15,6 +16,10 @@ pub struct Node {
     pub name: &'static str,
     pub health: Health,
     pub now: Now,
+    /// The observed time minus the monotonic clock.
+    observed_less_mono_ms: i64,
+    /// As the shard stores it with each batch.
+    stored_observed: Observed,
     pub disk: BTreeMap<Vec<u8>, Vec<u8>>,
     pub alarms: Vec<Alarm>,
     pub notices: Vec<(String, Vec<u8>)>,
@@ -26,16 +31,27 @@ pub struct Node {
     store: u64,
 }
 
+fn time(now: Now, observed_less_mono_ms: i64) -> Time {
+    Time {
+        mono_ms: now.mono_ms,
+        observed: Observed::from_ms(now.mono_ms.saturating_add_signed(observed_less_mono_ms)),
+        date: Date::new(now.wall_ms, false),
+        ..Time::default()
+    }
+}
+
 impl Node {
     pub fn new(name: &'static str) -> Self {
         let now = Now { mono_ms: 0, wall_ms: 1_800_000_000_000 };
-        let mut health = Health::new(name, Settings::default(), 0, now);
+        let mut health = Health::new(name, Settings::default(), 0, time(now, 0));
         health.set_store(0);
         Self {
             name,
             health,
             store: 0,
             now,
+            observed_less_mono_ms: 0,
+            stored_observed: Observed::default(),
             disk: BTreeMap::new(),
             alarms: Vec::new(),
             notices: Vec::new(),
@@ -140,10 +156,22 @@ impl Node {
         (0..seconds * 1_000 / STEP_MS).for_each(|_| self.step());
     }
 
+    pub fn time(&self) -> Time {
+        time(self.now, self.observed_less_mono_ms)
+    }
+
+    /// The process stands still.
+    pub fn freeze(&mut self, seconds: u64) {
+        let ms = seconds * 1_000;
+        self.now = Now { mono_ms: self.now.mono_ms + ms, wall_ms: self.now.wall_ms + ms };
+        self.observed_less_mono_ms -= ms as i64;
+        self.health.set_time(self.time());
+    }
+
     pub fn step(&mut self) {
         self.health.handle_timeout();
         self.now = Now { mono_ms: self.now.mono_ms + STEP_MS, wall_ms: self.now.wall_ms + STEP_MS };
-        self.health.set_time(self.now);
+        self.health.set_time(self.time());
         self.health.handle_timeout();
         self.write();
     }
@@ -157,6 +185,7 @@ impl Node {
                     None => self.disk.remove(&key),
                 };
             }
+            self.stored_observed = self.time().observed;
             self.alarms.extend(batch.alarms);
             self.notices.extend(batch.notices);
         }
@@ -166,7 +195,8 @@ impl Node {
     pub fn crash(&mut self, down_s: u64) {
         self.starts += 2;
         self.now = Now { mono_ms: 0, wall_ms: self.now.wall_ms + down_s * 1_000 };
-        self.health = Health::new(self.name, Settings::default(), self.starts, self.now);
+        self.observed_less_mono_ms = self.stored_observed.ms() as i64;
+        self.health = Health::new(self.name, Settings::default(), self.starts, self.time());
         for (key, value) in self.disk.iter().filter(|(key, _)| key.starts_with(STATE_ROWS)) {
             assert!(self.health.restore(key, value));
         }
@@ -191,7 +221,7 @@ impl Node {
     }
 
     pub fn restart(&mut self, down_s: u64) {
-        self.health.save_times();
+        self.health.handle_stop();
         self.write();
         self.crash(down_s);
     }

@@ -33,7 +33,7 @@ fn a_device_that_dies_while_the_node_is_down_is_found() {
 fn a_node_that_could_not_listen_gives_each_device_a_full_limit() {
     let mut node = learned();
     node.now.mono_ms += 3_600_000;
-    node.health.set_time(node.now);
+    node.health.set_time(node.time());
     node.health.handle_own_outage();
     node.send_every(&["pump"], 10, 20);
     assert_eq!(node.events(), NONE);
@@ -45,7 +45,7 @@ fn a_crash_neither_doubles_nor_loses_an_event() {
     node.close("pump", Ending::Broken);
     node.wait(55);
     node.now.mono_ms += 10_000;
-    node.health.set_time(node.now);
+    node.health.set_time(node.time());
     node.health.handle_timeout();
     assert_eq!(node.health.take_batch(10).alarms.len(), 1, "this batch never reaches the disk");
     node.crash(5);

@@ -7,7 +7,7 @@
 //!  up to date            its last message, and at least the time five seconds ago
 //! ```
 //! Links do not report their backlog, so a node counts as sending one while its messages arrive late. Topics without a backlog
-//! overtake the others, so a fresh message does not end that state. Times are by the wall clock, at the arrival of an entry.
+//! overtake the others, so a fresh message does not end that state. Times are dates, at the arrival of an entry.
 
 use std::collections::BTreeMap;
 
@@ -82,6 +82,13 @@ impl Progress {
             return;
         }
         sender.reached_ms = wall_ms.saturating_sub(TRANSIT_MS);
+    }
+
+    pub fn follow_step(&mut self, by_ms: i64) {
+        for sender in self.0.values_mut() {
+            sender.reached_ms = sender.reached_ms.saturating_add_signed(by_ms);
+            sender.behind_until_ms = sender.behind_until_ms.saturating_add_signed(by_ms);
+        }
     }
 
     pub fn reached_ms(&self, sources: Sources, now_ms: u64, waits: &Waits<'_>) -> u64 {

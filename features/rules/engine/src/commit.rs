@@ -98,14 +98,12 @@ impl Receipt {
             Some(feed) => {
                 let mark = |entry: &mut FeedEntry| {
                     entry.client_id = Some((&*rule).into());
-                    entry.wall_ms = origin.wall_ms;
-                    entry.is_time_uncertain = origin.is_time_uncertain;
                     // A sink for Kafka finds there the topics from which the message has come.
                     if feed.starts_with(SINK_FEEDS) {
                         entry.lineage = origin.lineage.clone();
                     }
                 };
-                let is_open = shard.append_result(feed, message, mark, now);
+                let is_open = shard.append_result(feed, message, &origin, mark, now);
                 is_open.then_some(()).ok_or("its queue is not open")
             }
         };
@@ -129,15 +127,15 @@ fn retry(shard: &mut Shard, feed: &str, sample: Sample, now: Now) {
     let properties = content_type
         .is_some()
         .then(|| Box::new(MessageProperties { content_type, ..MessageProperties::default() }));
-    let origin = |entry: &mut FeedEntry| {
-        entry.wall_ms = wall_ms;
+    let publisher = |entry: &mut FeedEntry| {
         entry.client_id = Some(client_id.into());
         entry.user = username.map(Into::into);
     };
     shard.append_result(
         feed,
         LocalPublish { retain, properties, ..LocalPublish::new(topic, payload) },
-        origin,
+        &ResultOrigin { wall_ms, ..ResultOrigin::default() },
+        publisher,
         now,
     );
 }

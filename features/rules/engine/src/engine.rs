@@ -212,9 +212,9 @@ impl Engine {
     }
 
     pub fn run(&mut self, mut input: Input, surroundings: &mut dyn Surroundings) -> Commit {
-        let now = input.now;
+        let now = input.time.dated_now();
         let readings = std::mem::take(&mut input.readings);
-        self.cluster.observe(input.nodes.take(), now.wall_ms);
+        self.cluster.observe(input.nodes.take(), input.time);
         if let Some(sites) = input.sites.take() {
             self.cluster.observe_sites(&sites, now);
         }
@@ -226,6 +226,9 @@ impl Engine {
             cluster: &self.cluster,
             observers: &self.observers,
             now,
+            time: input.time,
+            started: input.started,
+            me: input.me,
         };
         for (feed, reading) in readings {
             let Some(rule) = self.rules.get_mut(&feed) else { continue };
@@ -240,8 +243,9 @@ impl Engine {
 
     /// [`Engine::run`] for an input without turns. It is short, and needs no surroundings.
     pub fn run_without_turns(&mut self, input: Input) -> Commit {
-        let Input { now, ready, nodes, .. } = input;
-        self.cluster.observe(nodes, now.wall_ms);
+        let Input { time, ready, nodes, .. } = input;
+        let now = time.dated_now();
+        self.cluster.observe(nodes, time);
         // After the turns, whose entries were read for the earlier roles.
         let rules = self.rules.values_mut();
         let node = (&self.settings, &self.catalog);

@@ -6,7 +6,7 @@ use outpost_model::TopicFilter;
 use outpost_rule_sql::is_column;
 
 /// The columns of each event of EMQX.
-const EVERY_EVENT: &str = "event timestamp node";
+const EVERY_EVENT: &str = "event timestamp time_uncertain node";
 
 const CONNECT: &str = "clientid username peername proto_name proto_ver keepalive clean_start expiry_interval connected_at conn_props";
 const CLIENT: &str = "clientid username peerhost peername client_attrs";

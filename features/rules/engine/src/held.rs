@@ -3,7 +3,7 @@
 use outpost_actors::held::{AVAILABILITY, Pace, offline_device};
 use outpost_actors::rules::{POLL_EVENTS, content_type};
 use outpost_actors::shard::{LocalPublish, Shard};
-use outpost_model::{Message, Now, TopicFilter};
+use outpost_model::{Date, Message, Now, TopicFilter};
 use outpost_rule_sql::{Event, Held, Plan, State, Value};
 
 use crate::{Program, Sample, wired};
@@ -70,7 +70,7 @@ pub(crate) fn handle_end(plan: &Plan, state: &mut State, event: &Event<'_>) {
 }
 
 /// The retained values that a rule would have got, as far as they still hold.
-pub(crate) fn present_values(program: &Program, shard: &Shard, now: Now) -> Present {
+pub(crate) fn present_values(program: &Program, shard: &Shard, now: Now, date: Date) -> Present {
     let me = shard.nodes().me;
     let definition = program.definition();
     let is_read =
@@ -89,7 +89,9 @@ pub(crate) fn present_values(program: &Program, shard: &Shard, now: Now) -> Pres
             if is_read(&message) && !is_offline(&message) {
                 let sender = if message.id.node == me { message.origin() } else { message.id };
                 let source = (message.origin().node != me).then_some(sender.node.0);
-                present.values.extend(remainder(&message, now).map(|sample| (sample, source)));
+                present
+                    .values
+                    .extend(remainder(&message, now, date).map(|sample| (sample, source)));
             }
         }
     }
@@ -97,14 +99,14 @@ pub(crate) fn present_values(program: &Program, shard: &Shard, now: Now) -> Pres
 }
 
 /// A retained value as a message of this moment, with the rest of its limit.
-fn remainder(message: &Message, now: Now) -> Option<Sample> {
+fn remainder(message: &Message, now: Now, date: Date) -> Option<Sample> {
     let mut pace = Pace::of(message)?;
     if pace.limit_ms > 0 {
         let age_ms = now.wall_ms.saturating_sub(message.accepted_wall_ms);
         pace.limit_ms = pace.limit_ms.checked_sub(age_ms).filter(|rest_ms| *rest_ms > 0)?;
     }
     let event = Event {
-        wall_ms: now.wall_ms,
+        wall_ms: date.unix_ms(),
         wired: wired::type_of(&message.topic, content_type(message)),
         held: kind_of(&message.topic, &message.payload, Some(pace)),
         ..Event::of(message, "", None)

@@ -59,6 +59,7 @@ pub(crate) struct Window {
     pub last: Sample,
     pub sources: Sources,
     pub is_early: bool,
+    pub is_time_uncertain: bool,
 }
 
 #[derive(Debug)]
@@ -110,14 +111,24 @@ impl Judge<'_> {
         let began_us = self.surroundings.cpu_us();
         let mut results = Vec::new();
         let mut host = self.host(&Event::default());
-        let Closed { topic, client_id, wired, payload, end_ms, sources, is_early, verdict } =
-            program.plan.close_reached(state, time, &mut host, &mut results)?;
+        let Closed {
+            topic,
+            client_id,
+            wired,
+            payload,
+            end_ms,
+            is_time_uncertain,
+            sources,
+            is_early,
+            verdict,
+        } = program.plan.close_reached(state, time, &mut host, &mut results)?;
         let payload = payload.unwrap_or_else(|| Event::window(wired).payload.to_vec());
         let last =
             Sample { topic, payload, client_id, wall_ms: end_ms, wired, ..Sample::default() };
-        let mut judgement = host.conclude(program, &last.event(), verdict, results);
+        let event = Event { is_time_uncertain, ..last.event() };
+        let mut judgement = host.conclude(program, &event, verdict, results);
         judgement.cpu_us = self.surroundings.cpu_us().saturating_sub(began_us);
-        Some((Window { last, sources, is_early }, judgement))
+        Some((Window { last, sources, is_early, is_time_uncertain }, judgement))
     }
 
     /// Lets the windows count a value that was held before the rule began. The state of modules stays as it is.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use outpost_actors::shard::{DrainPhase, FeedEntry, FeedSpec, NodeView, NodesView};
-use outpost_model::{NodeId, Now};
+use outpost_model::node_time::DateOffset;
+use outpost_model::{NodeId, Now, Time};
 use outpost_rule_sql::once::{Announcement, Choice, Role, Traits, View};
 use outpost_wasm::Catalog;
 use tracing::info;
@@ -29,8 +30,10 @@ pub(crate) struct Cluster {
     pub sites: BTreeMap<u64, Link>,
     /// No round looks at the sites before this time of the monotonic clock, because a hub may have thousands.
     pub sites_due_ms: u64,
-    /// The first look at the peers, by the wall clock.
+    /// The date of the first look at the peers.
     pub first_look_ms: Option<u64>,
+    /// Of that date, and of those in the links.
+    date_offset: Option<DateOffset>,
     /// The time at which the roles are chosen again, by the monotonic clock.
     pub due_ms: Option<u64>,
     /// A rule runs once or names nodes, so each round needs the view.
@@ -67,9 +70,10 @@ impl Cluster {
         self.is_needed = true;
     }
 
-    pub fn observe(&mut self, view: Option<NodesView>, wall_ms: u64) {
+    pub fn observe(&mut self, view: Option<NodesView>, time: Time) {
+        self.follow_step(time.offset());
         if let Some(view) = &view {
-            self.observe_links(view, wall_ms);
+            self.observe_links(view, time.date.unix_ms());
         }
         let Some(view) = view.filter(|view| self.view.as_ref() != Some(view)) else { return };
         let peers = view.peers.iter().filter(|(_, peer)| !peer.lacks_rules);
@@ -176,10 +180,19 @@ impl Cluster {
         }
     }
 
+    /// A step of the date neither ends a wait for another node nor prolongs it.
+    fn follow_step(&mut self, offset: DateOffset) {
+        let before = *self.date_offset.get_or_insert(offset);
+        let Some(by_ms) = offset.step_since_ms(before) else { return };
+        self.date_offset = Some(offset);
+        let links = self.links.values_mut().chain(self.sites.values_mut());
+        for ms in links.map(|link| &mut link.since_ms).chain(&mut self.first_look_ms) {
+            *ms = ms.saturating_add_signed(by_ms);
+        }
+    }
+
     fn observe_links(&mut self, view: &NodesView, wall_ms: u64) {
-        // A clock that was set back takes these times with it.
-        self.first_look_ms =
-            Some(self.first_look_ms.map_or(wall_ms, |first_ms| first_ms.min(wall_ms)));
+        self.first_look_ms.get_or_insert(wall_ms);
         self.links.retain(|node, _| view.peers.contains_key(&NodeId(*node)));
         for (node, peer) in &view.peers {
             Link::observe(&mut self.links, node.0, peer.is_linked, wall_ms);

@@ -5,7 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use outpost_actors::shard::{FeedEntry, FeedError, NodesView, Shard};
-use outpost_model::{NodeId, Now};
+use outpost_model::node_time::Stamp;
+use outpost_model::{NodeId, Now, Time};
 
 use crate::held::{self, Present};
 use crate::{Program, RULE_FEEDS};
@@ -52,7 +53,10 @@ pub(crate) struct Congestion {
 
 #[derive(Debug)]
 pub struct Input {
-    pub(crate) now: Now,
+    pub(crate) time: Time,
+    /// The start of the shard.
+    pub(crate) started: Stamp,
+    pub(crate) me: NodeId,
     /// The feeds with new entries.
     pub(crate) ready: Vec<Arc<str>>,
     pub(crate) readings: Vec<(Arc<str>, Reading)>,
@@ -83,11 +87,22 @@ pub(crate) enum Reading {
 
 impl Request {
     pub fn read(self, shard: &mut Shard, now: Now) -> Input {
+        let time = shard.time(now);
+        let started = shard.started();
+        let me = shard.node();
         let ready = shard.take_ready_feeds(RULE_FEEDS);
         let nodes = self.needs_nodes.then(|| shard.nodes());
         let sites = self.needs_sites.then(|| shard.site_links());
-        let mut input =
-            Input { now, ready, readings: Vec::new(), held: BTreeMap::new(), nodes, sites };
+        let mut input = Input {
+            time,
+            started,
+            me,
+            ready,
+            readings: Vec::new(),
+            held: BTreeMap::new(),
+            nodes,
+            sites,
+        };
         let mut count = 0;
         for wish in self.wishes {
             if count >= ROUND_ENTRIES {
@@ -103,9 +118,10 @@ impl Request {
             if let (Some(program), Reading::Entries { is_all: true, .. }) =
                 (&wish.starting, &reading)
             {
-                input
-                    .held
-                    .insert(Arc::clone(&wish.feed), held::present_values(program, shard, now));
+                input.held.insert(
+                    Arc::clone(&wish.feed),
+                    held::present_values(program, shard, now, time.date),
+                );
             }
             input.readings.push((wish.feed, reading));
         }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use outpost_model::{Message, MessageId, MessageProperties};
 
 use crate::json::{self, Object};
-use crate::{EvalError, Held, Mended, Value, Wired};
+use crate::{EvalError, Held, Mended, Moment, Value, Wired};
 
 /// A message, or another trigger in the shape of one.
 #[derive(Debug, Clone, Copy, Default)]
@@ -20,6 +20,8 @@ pub struct Event<'a> {
     pub wall_ms: u64,
     /// No trusted clock has confirmed that time.
     pub is_time_uncertain: bool,
+    /// For hold times. `None`: the event lies as far before the [time of the state](crate::State::set_time) as its date says.
+    pub moment: Option<Moment>,
     /// The node that has passed the message on. Such a message can come after newer ones.
     pub source: Option<u64>,
     /// The address of the publisher.
@@ -121,6 +123,7 @@ impl<'a> Event<'a> {
             retain: message.retain,
             wall_ms: message.accepted_wall_ms,
             is_time_uncertain: false,
+            moment: None,
             source: None,
             remote: None,
             id: Some(message.id),

@@ -49,7 +49,7 @@ pub use event::{Event, Host, NoHost, is_column};
 pub use expression::{Expression, Slashes};
 pub use json::Mended;
 pub use plan::{Plan, Verdict};
-pub use state::{Absence, Closed, Held, Sources, State, StateFigures, StateLimits};
+pub use state::{Absence, Closed, Held, Moment, Sources, State, StateFigures, StateLimits, Step};
 pub use value::Value;
 pub use wired::Wired;
 

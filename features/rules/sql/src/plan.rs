@@ -7,7 +7,7 @@ use crate::event::EVENTS;
 use crate::expr::{Each, Query, Span};
 use crate::functions::jq::Filter;
 use crate::pattern::Pattern;
-use crate::state::{Absence, Closed, Program, Sources, State, StateLimits};
+use crate::state::{Absence, Closed, Program, Sources, State, StateLimits, Step};
 use crate::syntax::Reader;
 use crate::{CompileError, Dialect, EvalError, Event, Host, dialect, planner};
 
@@ -219,6 +219,18 @@ impl Plan {
         results: &mut Vec<Vec<u8>>,
     ) -> Option<Closed> {
         self.program.as_ref()?.close_window(self, state, (wall_ms, reached_ms), host, results)
+    }
+
+    /// The date has stepped. `true`: the open windows are due now, and [`Self::end_step`] must wait until they are closed.
+    pub fn begin_step(&self, state: &mut State, step: Step) -> bool {
+        self.program.as_ref().is_some_and(|program| program.begin_step(state, step))
+    }
+
+    /// Moves the times of the state to the new date.
+    pub fn end_step(&self, state: &mut State, step: Step) {
+        if let Some(program) = &self.program {
+            program.end_step(state, step);
+        }
     }
 
     /// Whether all messages of the rule go into the same windows, because `GROUP BY` has no keys.

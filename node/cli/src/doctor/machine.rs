@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use outpost_node::system::clock::{now, utc};
 use outpost_store::disk::{RESERVE_SHARE_MAX, held_bytes};
@@ -47,7 +47,12 @@ pub fn clock(installation: &Installation) -> Vec<Finding> {
 }
 
 fn written_ahead(file: &Path) -> Option<Duration> {
-    file.metadata().ok()?.modified().ok()?.duration_since(SystemTime::now()).ok()
+    file.metadata()
+        .ok()?
+        .modified()
+        .ok()?
+        .duration_since(outpost_system::clock::machine_time())
+        .ok()
 }
 
 pub fn disk(installation: &Installation) -> Vec<Finding> {

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use clap::Args;
 use outpost_chaos::judge::Verdict;
@@ -288,7 +288,7 @@ fn status(watch: &Watch, timeline: &Timeline, verdict: &Verdict) -> String {
 fn origin(since_start: Duration) -> Origin {
     let words =
         std::env::args_os().skip(1).map(|word| format!(" {}", quoted(&word.to_string_lossy())));
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let now = Duration::from_micros(outpost_system::clock::wall_us());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let build = if cfg!(debug_assertions) { " (debug build)" } else { "" };
     let system = std::env::consts::OS;

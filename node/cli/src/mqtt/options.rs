@@ -246,14 +246,8 @@ impl Connection {
             (Some(id), _) => id.clone(),
             (None, Some(prefix)) => format!("{prefix}{}", std::process::id()),
             (None, None) => {
-                let now = std::time::SystemTime::now()
-                    .duration_since(std::time::UNIX_EPOCH)
-                    .unwrap_or_default();
-                format!(
-                    "outpost-{verb}-{:x}-{:x}",
-                    std::process::id(),
-                    now.as_nanos() & 0xffff_ffff
-                )
+                let now_us = outpost_system::clock::wall_us();
+                format!("outpost-{verb}-{:x}-{:x}", std::process::id(), now_us & 0xffff_ffff)
             }
         }
     }

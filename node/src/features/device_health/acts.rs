@@ -16,7 +16,6 @@ use super::profiles::{LABELS, PAUSE, WATCH};
 use crate::auth::devices::DEVICES_PAGE_MAX;
 use crate::http::error::{ApiError, within};
 use crate::registry::{Change, OfHub};
-use crate::system::clock;
 
 /// Labels of one device.
 pub const LABELS_MAX: usize = 32;
@@ -44,7 +43,8 @@ impl Supervisor {
                 "for_s is 1 to {PAUSE_S}, not {for_s}; leave it out for a pause without an end"
             )));
         }
-        let pause = json!([for_s.map(|for_s| clock::now().wall_ms + for_s * 1_000), reason]);
+        let pause =
+            json!([for_s.map(|for_s| self.shard.clock().date_ms() + for_s * 1_000), reason]);
         let names = self.selected(names, condition, false).await?;
         self.write_rows(names, &|name| vec![row(PAUSE, name, Some(&pause))]).await
     }
@@ -216,7 +216,9 @@ impl Supervisor {
         });
         let has_ended = |name: &str| {
             let pause = self.row::<(Option<u64>, String)>(PAUSE, name);
-            pause.and_then(|(end_ms, _)| end_ms).is_some_and(|ms| ms <= clock::now().wall_ms)
+            pause
+                .and_then(|(end_ms, _)| end_ms)
+                .is_some_and(|ms| ms <= self.shard.clock().date_ms())
         };
         for (kind, what) in
             [(PAUSE, "pause"), (LABELS, "set of labels"), (WATCH, "limit of silence")]

@@ -11,7 +11,6 @@ use super::Supervisor;
 use super::links::Question;
 use crate::http::error::ApiError;
 use crate::system::blocking::spawn_blocking;
-use crate::system::clock;
 
 /// Alarms in the list of the fleet's alarms. Failures that last come before ended ones, and the answer says when there are more.
 pub const ALARMS_LISTED_MAX: usize = 200;
@@ -45,13 +44,13 @@ impl Supervisor {
                 *own = events;
             }
         }
-        Ok(list(candidates, has_more))
+        Ok(list(candidates, has_more, self.shard.clock().date_ms()))
     }
 
     /// The failures and recoveries of the last day, and the last one before. The newest comes first.
     pub(super) fn failures(&self, name: &str, kind: Kind) -> Vec<ThingEvent> {
         let mut changes = self.events(name, kind);
-        let since_ms = clock::now().wall_ms.saturating_sub(DAY_MS);
+        let since_ms = self.shard.clock().date_ms().saturating_sub(DAY_MS);
         changes.retain(|it| {
             it.attempt == 0
                 && (is_failure(&it.health) || (is_failure(&it.was) && it.health == "ok"))
@@ -87,8 +86,8 @@ impl Supervisor {
     }
 }
 
-fn list(candidates: Vec<Candidate>, has_more: bool) -> Alarms {
-    let since_ms = clock::now().wall_ms.saturating_sub(DAY_MS);
+fn list(candidates: Vec<Candidate>, has_more: bool, now_ms: u64) -> Alarms {
+    let since_ms = now_ms.saturating_sub(DAY_MS);
     let mut alarms = Vec::new();
     for (head, changes) in candidates {
         for (at, event) in changes.into_iter().enumerate() {

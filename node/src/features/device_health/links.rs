@@ -16,7 +16,6 @@ use super::deltas::SiteWrites;
 use crate::cluster::links::LinkPart;
 use crate::cluster::queries::Responder;
 use crate::leaves::{Leaf, Role};
-use crate::system::clock;
 
 /// The subject of the questions below.
 pub(super) const SUBJECT: &str = "things";
@@ -126,7 +125,7 @@ impl Responder for Supervisor {
             match serde_json::from_value(question) {
                 Ok(Question::Times(names)) => {
                     let health = self.health();
-                    let now_ms = clock::now().wall_ms;
+                    let now_ms = self.shard.clock().date_ms();
                     let times = |name: &String| {
                         let thing = health.named(name)?;
                         Some((

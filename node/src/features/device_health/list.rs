@@ -24,7 +24,6 @@ use crate::http::error::ApiError;
 use crate::http::typed::read;
 use crate::shadow::Look;
 use crate::system::blocking::spawn_blocking;
-use crate::system::clock;
 
 /// Rows on one page of `/api/v1/things`.
 pub const THINGS_PAGE_MAX: usize = 1_000;
@@ -134,7 +133,7 @@ impl Supervisor {
         if reads_values && page.nodes.iter().any(|node| *node != self.name) {
             page.notes.push(REMOTE_VALUES.to_owned());
         }
-        let now_ms = clock::now().wall_ms;
+        let now_ms = self.shard.clock().date_ms();
         for (at, (age_ms, is_connected)) in times {
             let row = &mut page.things[at];
             row.last_message_ms = age_ms.map(|ms| now_ms.saturating_sub(ms));

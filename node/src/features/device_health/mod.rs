@@ -68,7 +68,7 @@ use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
 use crate::shadow::ShadowHandle;
-use crate::system::{clock, random};
+use crate::system::random;
 use crate::things::{Fact, Judge, Things};
 use watches::Watches;
 
@@ -126,7 +126,12 @@ impl DeviceHealthFeature {
             Watches::new(node.config, stored_watches::in_force(node.registry, node.leaves));
         let settings = watches::settings(node.config, &watches);
         let supervisor = Arc::new(Supervisor {
-            health: Mutex::new(Health::new(&name, settings, random::random_u64(), clock::now())),
+            health: Mutex::new(Health::new(
+                &name,
+                settings,
+                random::random_u64(),
+                node.data_thread.clock().time(),
+            )),
             name,
             live: node.live.clone(),
             devices: node.devices.clone(),
@@ -232,7 +237,10 @@ impl Feature for DeviceHealthFeature {
                 Ok(worst) => worst,
                 Err(why) => return vec![outpost_problems::unknown("devices", &why.to_string())],
             };
-            fleet::devices(&worst, |name| self.supervisor.leaves.get(name).is_some())
+            let mut all = fleet::devices(&worst, |name| self.supervisor.leaves.get(name).is_some());
+            let health = self.supervisor.health();
+            all.extend(fleet::overdue_devices(health.overdue().map(outpost_health::Thing::name)));
+            all
         })
     }
 
@@ -259,7 +267,7 @@ impl Supervisor {
     /// The table at the present time.
     fn health(&self) -> MutexGuard<'_, Health> {
         let mut health = self.health.lock();
-        health.set_time(clock::now());
+        health.set_time(self.shard.clock().time());
         health
     }
 

@@ -26,7 +26,7 @@ use crate::system::clock;
 /// The least time between two rounds, so that a round takes the signs of many messages.
 const GATHER: Duration = Duration::from_millis(200);
 
-/// A node that has not listened for longer, for example in a suspended machine, gives each device a full limit.
+/// A node that has refused messages for longer, for example with a stalled disk, gives each device a full limit.
 const DEAF_MS: u64 = 5_000;
 
 /// The interval at which times and gaps are stored. Changes of health are stored at once.
@@ -39,8 +39,6 @@ const UNREAD_TOPICS: usize = 500;
 pub(super) struct Rounds {
     config: Option<Arc<Config>>,
     has_overview: Option<bool>,
-    /// The time by which the round was due.
-    due_ms: Option<u64>,
     deaf_since_ms: Option<u64>,
     save_ms: u64,
     refused: u64,
@@ -144,7 +142,7 @@ impl Supervisor {
             _ = self.shard.with(move |shard, _| shard.repeat_signs(&newcomers)).await;
         }
         self.round_ended.notify_waiters();
-        *rounds.due_ms.insert(due_ms.max(clock::now().mono_ms))
+        due_ms
     }
 
     /// Returns when the table has the connections of these client ids, which have just become devices.
@@ -200,8 +198,7 @@ impl Supervisor {
             warn!("FACTS_WAITING_MAX is reached: each device gets a full limit to show up");
         }
         let deaf_since_ms = rounds.deaf_since_ms.take().or(is_deaf.then_some(now_ms));
-        let was_away =
-            rounds.due_ms.into_iter().chain(deaf_since_ms).any(|ms| now_ms > ms + DEAF_MS);
+        let was_away = deaf_since_ms.is_some_and(|ms| now_ms > ms + DEAF_MS);
         rounds.deaf_since_ms = deaf_since_ms.filter(|_| is_deaf && !was_away);
         if was_away || news.has_gaps {
             health.handle_own_outage();

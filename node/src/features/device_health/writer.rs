@@ -115,6 +115,7 @@ impl Supervisor {
     /// Stores the times and gaps, and the ends of the last connections.
     pub(super) async fn save_all(&self) {
         let save = async {
+            self.health().handle_stop();
             self.round(&mut Rounds::default()).await;
             while self.write_pending().await {
                 let mut health = self.health();

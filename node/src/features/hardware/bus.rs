@@ -9,7 +9,7 @@ use outpost_actors::held::Pace;
 use outpost_actors::rules::{WIRED_CONTENT, WIRED_TEXT_CONTENT};
 use outpost_actors::shard::LocalPublish;
 use outpost_hardware::{Bus, BusFull, BusMessage, Held};
-use outpost_model::TopicFilter;
+use outpost_model::{Date, TopicFilter};
 use outpost_store::disk::DiskStore;
 use outpost_store::{Op, Space, Store};
 use parking_lot::Mutex;
@@ -52,6 +52,10 @@ impl HardwareBus {
 }
 
 impl Bus for HardwareBus {
+    fn date(&self) -> Date {
+        self.data_thread.clock().time().date
+    }
+
     fn publish(&self, topic: &str, payload: Bytes, retain: bool) -> Result<(), BusFull> {
         self.send(typed(topic, payload, retain, WIRED_TEXT_CONTENT))
     }

@@ -16,7 +16,6 @@ use crate::cluster::queries::Responder;
 use crate::http::BoxFuture;
 use crate::http::error::ApiError;
 use crate::system::blocking::spawn_blocking;
-use crate::system::clock;
 
 /// The subject of the queries between nodes. `history` is that of shadows.
 pub(super) const SUBJECT: &str = "recorded";
@@ -82,7 +81,7 @@ impl Shared {
     }
 
     async fn answer(&self, mut query: Query, time: Duration) -> Result<Part, ApiError> {
-        let now_ms = clock::now().wall_ms;
+        let now_ms = self.data_thread.clock().date_ms();
         for (place, device) in query.selection.devices.iter().enumerate() {
             let topics = self.things.topics_of(device).into_iter();
             query.selection.described.extend(topics.map(|topic| (place, topic)));

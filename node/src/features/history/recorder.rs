@@ -7,7 +7,7 @@ use outpost_actors::held::offline_device;
 use outpost_actors::shard::{Missed, Recorded, Recording, Shard};
 use outpost_devices::Removal;
 use outpost_history::{Cause, Gap, History, Incoming, Notice, Settings};
-use outpost_model::Now;
+use outpost_model::{Now, Time};
 use outpost_store::disk::own_bytes;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout};
@@ -89,9 +89,10 @@ impl Shared {
         let batch = batch.unwrap_or_default();
         let config = Arc::clone(&self.live.borrow());
         self.report_losses(&batch);
+        let clock = self.data_thread.clock().clone();
         let done = spawn_blocking(move || {
-            let mut history = brought_up_to_date(slot.take(), &config, &batch);
-            let result = work(&mut history, clock::now());
+            let mut history = brought_up_to_date(slot.take(), &config, &batch, clock.time());
+            let result = work(&mut history, clock.time().dated_now());
             let news = (history.figures(), history.take_notices());
             *slot = Some(history);
             (result, news)
@@ -128,10 +129,15 @@ impl Shared {
     }
 }
 
-fn brought_up_to_date(history: Option<History>, config: &Config, batch: &Recording) -> History {
+fn brought_up_to_date(
+    history: Option<History>,
+    config: &Config,
+    batch: &Recording,
+    time: Time,
+) -> History {
     let keys = &config.history;
     let data_dir = &config.node.data_dir;
-    let now = clock::now();
+    let now = time.dated_now();
     let settings = Settings {
         bytes: keys.bytes_max,
         messages_days: keys.messages_days,
@@ -165,6 +171,7 @@ fn brought_up_to_date(history: Option<History>, config: &Config, batch: &Recordi
         }
     }
     history.end_batch();
+    history.follow_date(time.date.is_uncertain(), now);
     for (missed, cause) in [(batch.overload, Cause::Overload), (batch.too_large, Cause::TooLarge)] {
         if let Some(Missed { since_ms, until_ms, messages }) = missed {
             history.handle_loss(Gap { since_ms, until_ms, cause, messages }, now);

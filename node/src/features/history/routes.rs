@@ -20,7 +20,6 @@ use outpost_history::{
 use super::Shared;
 use crate::http::error::{ApiError, method_not_allowed};
 use crate::http::typed::answer;
-use crate::system::clock;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -140,7 +139,7 @@ impl Asked {
         let pairs = web::Query::<Vec<(String, String)>>::from_query(query);
         let pairs = pairs.map_err(|why| ApiError::bad_request(why.to_string()))?.into_inner();
         let mut asked = Self { history, pairs, selection: Selection::default() };
-        let now_ms = clock::now().wall_ms;
+        let now_ms = asked.history.data_thread.clock().date_ms();
         let time = |name: &str| {
             let time = asked.one(name)?.map(|text| parse_time_ms(text, now_ms)).transpose();
             time.map_err(|why| ApiError::bad_request(format!("{name}: {why}")))

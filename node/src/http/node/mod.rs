@@ -316,6 +316,7 @@ impl Backend for NodeBackend {
             node: self.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: crate::this_build::commit().map(str::to_owned),
+            clock: Some(crate::health::clock::status(self.data_thread.clock())),
             config_sha256: config.sha256,
             config_disk: config.disk,
             uptime_s: self.started.elapsed().as_secs(),

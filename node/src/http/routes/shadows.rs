@@ -1,7 +1,5 @@
 //! Shadows by HTTP: the paths, bodies and status codes of the AWS IoT data plane, and further ones for all shadows.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use actix_web::HttpResponse;
 use actix_web::body::MessageBody;
 use actix_web::http::StatusCode;
@@ -225,5 +223,5 @@ fn checked_key(thing: String, name: Option<String>) -> Result<ShadowKey, ApiErro
 }
 
 fn now_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+    crate::system::clock::now().wall_s()
 }

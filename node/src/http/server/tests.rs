@@ -175,6 +175,7 @@ impl Backend for SmallNode {
             node: "edge-1".into(),
             version: "0.1.0".into(),
             commit: None,
+            clock: None,
             config_disk: DiskStatus::default(),
             config_sha256: "00".into(),
             uptime_s: 1,

@@ -27,6 +27,7 @@ use crate::mqtt::io_threads::IoThreadList;
 use crate::mqtt::io_worker::TurnStats;
 use crate::mqtt::listen::Listening;
 use crate::mqtt::listen::connection_limits::Permit;
+use crate::system::clock::Clock;
 
 /// Time that a stop waits for clients and peers. Shorter: wills and messages stay on the disk until the next start;
 /// longer: a backlog or a slow peer delays each stop as long.
@@ -176,6 +177,7 @@ struct Inner {
     /// Numbers of requests to services. A request left open by one data thread must not share its number with one of the
     /// next.
     last_request_id: AtomicU64,
+    clock: Clock,
     /// See [`Shard::reads_polls`].
     reads_polls: AtomicBool,
     /// Counts the drains of queues, so that a client in this process knows when its unacknowledged messages may be gone.
@@ -242,6 +244,15 @@ impl DataThreadHandle {
     /// Whether a rule or a sink reads the polls of wired devices.
     pub fn reads_polls(&self) -> bool {
         self.0.reads_polls.load(Ordering::Relaxed)
+    }
+
+    /// The time of the node, which its shard decides.
+    pub fn clock(&self) -> &Clock {
+        &self.0.clock
+    }
+
+    pub(super) fn publish_time(&self, shard: &mut Shard, now: Now) {
+        self.0.clock.publish(shard.time(now), shard.date_basis());
     }
 
     pub(super) fn follow_feeds(&self, shard: &Shard) {

@@ -103,7 +103,7 @@ pub struct DataThread {
 impl DataThread {
     /// `gather` pauses between turns. Slow checks run on the calling runtime.
     pub fn new(
-        shard: Shard,
+        mut shard: Shard,
         io_threads: Option<IoThreads>,
         gather: Coalescer,
         handle: DataThreadHandle,
@@ -111,6 +111,7 @@ impl DataThread {
         gate: Arc<dyn Gate>,
     ) -> Rc<Self> {
         handle.follow_feeds(&shard);
+        handle.publish_time(&mut shard, now());
         Rc::new(Self {
             shard: RefCell::new(shard),
             io_threads: io_threads.map(RefCell::new),
@@ -215,6 +216,7 @@ impl DataThread {
             let mut shard = self.shard.borrow_mut();
             if now.mono_ms >= self.charged_ms.get() + CHARGE_EVERY_MS {
                 self.charged_ms.set(now.mono_ms);
+                self.handle.publish_time(&mut shard, now);
                 for (class, bytes) in self.ports.charges() {
                     shard.charge_outside(class, bytes);
                 }

@@ -2,24 +2,48 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Duration;
 
+use minicbor::{Decode, Encode};
 use outpost_bridge::age;
 use outpost_membership::timeline::property::StatedTime;
 use outpost_membership::timeline::{AGREE_MS, Basis, DATED_MS, Dated, EXACT_MS, Moment, Timeline};
-use outpost_model::{Message, MessageProperties, NodeId, Now};
+use outpost_model::node_time::{Observed, Stamp};
+use outpost_model::{Date, Message, MessageProperties, NodeId, Now};
 use outpost_store::Space;
 
 use crate::record::{self, SpanRecord};
+use crate::rules::ResultOrigin;
 use crate::shard::base::clocks::Clocks;
 use crate::shard::base::config::ShardConfig;
 use crate::shard::base::journal::Journal;
 
-/// Key in `Space::Meta` of the last stamp that the store has seen.
+/// Key of [`EndRecord`] in `Space::Meta`.
 pub(super) const END_KEY: &[u8] = b"ages_end";
 
 /// Interval at which that stamp joins other rows. Lower: more bytes are written; higher: an uncertain time may lie before the
 /// last reading of the boot before.
 const END_EVERY_MS: u64 = 1_000;
+
+/// The last time that the store has seen.
+#[derive(Debug, Clone, Copy, Encode, Decode)]
+pub(super) struct EndRecord {
+    /// The first stamp of the span, which names it.
+    #[n(0)]
+    began_ms: u64,
+    #[n(1)]
+    stamp_ms: u64,
+    /// Missing in the row of an earlier release.
+    #[n(2)]
+    observed: Option<Observed>,
+}
+
+impl EndRecord {
+    /// A count that no stored row has passed.
+    pub(super) fn observed_after(self) -> Observed {
+        self.observed.unwrap_or_default() + Duration::from_millis(END_EVERY_MS)
+    }
+}
 
 /// What the driver knows about the clocks of the machine at the start.
 #[derive(Debug, Clone, Copy, Default)]
@@ -66,13 +90,17 @@ impl Times {
     }
 
     /// The row causes no write of its own, and does not pile up in a stall.
-    pub(super) fn keep_end<H>(&mut self, journal: &mut Journal<H>, now: Now) {
+    pub(super) fn keep_end<H>(&mut self, observed: Observed, journal: &mut Journal<H>, now: Now) {
         if now.wall_ms.abs_diff(self.end_kept_ms) >= END_EVERY_MS
             && journal.batch_len() > 0
             && journal.stalled().is_none()
         {
             self.end_kept_ms = now.wall_ms;
-            let end = (self.timeline.present().began_ms, now.wall_ms);
+            let end = EndRecord {
+                began_ms: self.timeline.present().began_ms,
+                stamp_ms: now.wall_ms,
+                observed: Some(observed),
+            };
             journal.put_lazily(Space::Meta, END_KEY, record::encode(&end));
         }
     }
@@ -84,10 +112,19 @@ impl Times {
             && message.accepted_wall_ms < self.started_ms
     }
 
-    /// Whether the wall clock may be wrong now.
-    fn is_clock_uncertain(&self) -> bool {
+    /// Whether a time of the wall clock gets no estimate. A node without a hub or a time server has no better clock than its own.
+    fn stays(&self, wall_ms: u64, basis: Basis) -> bool {
+        basis == Basis::None && wall_ms.cast_signed() >= DATED_MS && !self.has_better_clock()
+    }
+
+    fn has_better_clock(&self) -> bool {
+        self.machine.needs_comparison || self.machine.is_synchronized
+    }
+
+    /// The date minus the wall clock, which shows this time now.
+    fn error_ms(&self, wall_ms: u64) -> i64 {
         let present = self.timeline.present();
-        !present.is_known() || present.error_ms != 0
+        if self.stays(wall_ms, present.basis) { 0 } else { present.error_ms }
     }
 
     fn dated(&self, message: &Message) -> Option<Dated> {
@@ -170,29 +207,43 @@ impl Clocks {
         by_age.any(|ms| ms.abs_diff(wall_ms) > within_ms)
     }
 
-    /// The corrected time of the entry `seq` of a feed, which was written at `wall_ms`.
-    pub(crate) fn time_of_entry(
-        &self,
-        message: &Message,
-        seq: u64,
-        wall_ms: u64,
-        is_of_rule: bool,
-    ) -> Option<StatedTime> {
-        let times = &self.times;
-        if let Some(stated) = StatedTime::of(message) {
-            return Some(StatedTime { wall_ms, ..stated });
-        }
-        let dated = times.timeline.by_wall(seq, wall_ms)?;
-        let is_present = seq >= times.timeline.present().first_seq;
-        let has_date = wall_ms.cast_signed() >= DATED_MS;
-        // Windows and timers of rules go by the wall clock. A node without a hub has no better clock than its own.
-        let stays = if dated.basis == Basis::None {
-            is_of_rule || (has_date && !times.machine.needs_comparison)
-        } else {
-            is_of_rule && is_present
+    /// The best estimate of the date at this time of `Shard::now`.
+    pub(crate) fn date(&self, now: Now) -> Date {
+        Date::new(self.date_ms(now.wall_ms, now), self.is_uncertain())
+    }
+
+    /// The date of a stamp, by the present estimate.
+    fn date_ms(&self, stamp_ms: u64, now: Now) -> u64 {
+        self.to_wall(stamp_ms).saturating_add_signed(self.times.error_ms(self.wall_ms(now)))
+    }
+
+    /// The date of a message, by its own statement or else by its age.
+    pub(crate) fn date_of(&self, message: &Message, now: Now) -> StatedTime {
+        StatedTime::of(message).unwrap_or_else(|| StatedTime {
+            wall_ms: self.date_ms(message.accepted_wall_ms, now),
+            is_uncertain: self.is_uncertain(),
+        })
+    }
+
+    /// The date of a time that the wall clock has shown when a feed got its entry `seq`.
+    pub(crate) fn date_in_feed(&self, seq: u64, wall_ms: u64) -> Date {
+        let Some(dated) = self.times.timeline.by_wall(seq, wall_ms) else {
+            return Date::new(wall_ms, false);
         };
-        let is_uncertain = dated.basis == Basis::None || (stays && dated.wall_ms != wall_ms);
-        Some(StatedTime { wall_ms: if stays { wall_ms } else { dated.wall_ms }, is_uncertain })
+        let stays = self.times.stays(wall_ms, dated.basis);
+        Date::new(if stays { wall_ms } else { dated.wall_ms }, dated.basis == Basis::None)
+    }
+
+    /// The stamp of such a time, if this process has written the entry.
+    pub(crate) fn stamp_in_feed(&self, seq: u64, wall_ms: u64) -> Option<Stamp> {
+        self.times.timeline.stamp_ms(seq, wall_ms).map(Stamp::from_ms)
+    }
+
+    /// The time that a feed stores for a result of this date. It is corrected when it is read, unless the result states it.
+    pub(crate) fn result_ms(&self, result: &Message, date_ms: u64, now: Now) -> u64 {
+        let error_ms = self.times.error_ms(self.wall_ms(now));
+        let by_wall = || date_ms.saturating_add_signed(error_ms.saturating_neg());
+        StatedTime::of(result).map_or_else(by_wall, |time| time.wall_ms)
     }
 
     pub(crate) fn count_time(&self, is_uncertain: bool) {
@@ -204,24 +255,27 @@ impl Clocks {
     pub(crate) fn date_result(
         &self,
         properties: &mut Option<Box<MessageProperties>>,
-        cause: StatedTime,
+        cause: &ResultOrigin,
+        now: Now,
     ) {
-        let present = self.times.timeline.present();
-        let is_earlier = cause.wall_ms < self.to_wall(present.began_ms);
-        if (cause.is_uncertain && !self.times.is_clock_uncertain())
-            || (is_earlier && present.basis <= Basis::Inferred)
-        {
-            cause.write(properties.get_or_insert_default());
+        let timeline = &self.times.timeline;
+        let corrected_from_ms = match self.basis() {
+            Basis::None | Basis::Inferred => self.date_ms(timeline.present().began_ms, now),
+            Basis::Own => timeline.first_ms_of_boot(),
+            Basis::Hub | Basis::Synchronized => 0,
+        };
+        let keeps_mark = cause.is_time_uncertain && (cause.is_window || !self.is_uncertain());
+        if keeps_mark || cause.wall_ms < corrected_from_ms {
+            let time = StatedTime { wall_ms: cause.wall_ms, is_uncertain: cause.is_time_uncertain };
+            time.write(properties.get_or_insert_default());
         }
     }
 
     /// The time for the history, which is never corrected later. `of_leaf` is the message if a leaf has sent it.
     pub(crate) fn time_to_record(&self, of_leaf: Option<&Message>, now: Now) -> StatedTime {
-        let now_ms = self.to_wall(now.wall_ms);
-        let time = of_leaf.and_then(StatedTime::of).unwrap_or_else(|| StatedTime {
-            wall_ms: of_leaf.map_or(now_ms, |message| self.to_wall(message.accepted_wall_ms)),
-            is_uncertain: self.times.is_clock_uncertain(),
-        });
+        let now_ms = self.date(now).unix_ms();
+        let own = StatedTime { wall_ms: now_ms, is_uncertain: self.is_uncertain() };
+        let time = of_leaf.map_or(own, |message| self.date_of(message, now));
         // A time in the future would keep its file from retention.
         let is_uncertain = time.is_uncertain || time.wall_ms > now_ms.saturating_add(AGREE_MS);
         self.times.count(is_uncertain);
@@ -231,9 +285,19 @@ impl Clocks {
 
 /// The spans of the timeline. `next_seq` is the number of the next message, and `now` the time of the shard.
 impl Clocks {
-    /// Whether the wall clock may be wrong now.
+    /// The reason to believe the date.
+    pub(crate) fn basis(&self) -> Basis {
+        self.times.timeline.present().basis
+    }
+
+    /// Whether the date may be wrong now.
     pub(crate) fn is_uncertain(&self) -> bool {
-        self.times.is_clock_uncertain()
+        self.basis() == Basis::None
+    }
+
+    /// The start of this process.
+    pub(crate) fn started(&self) -> Stamp {
+        Stamp::from_ms(self.times.started_ms)
     }
 
     /// At a leaf: a link begins with the hub's clock, or with 0 from a hub that doubts its own. Returns whether the clocks agree.
@@ -250,6 +314,7 @@ impl Clocks {
         journal: &mut Journal<H>,
         now: Now,
     ) {
+        self.times.machine.is_synchronized |= basis == Basis::Synchronized;
         if self.times.timeline.present().basis < basis {
             let at = self.moment(next_seq, now);
             self.times.timeline.observe(at, basis);
@@ -260,7 +325,7 @@ impl Clocks {
     /// The wall clock was set. The caller stores the spans.
     pub(crate) fn begin_span(&mut self, next_seq: u64, now: Now) {
         let at = self.moment(next_seq, now);
-        let basis = match self.times.machine.needs_comparison {
+        let basis = match self.times.has_better_clock() {
             true if self.is_wall_clock_right() => Basis::Inferred,
             false if at.wall_ms.cast_signed() >= DATED_MS => Basis::Own,
             _ => Basis::None,
@@ -272,15 +337,15 @@ impl Clocks {
     pub(super) fn begin_times(
         &mut self,
         kept: &[SpanRecord],
-        end: Option<(u64, u64)>,
+        end: Option<EndRecord>,
         next_seq: u64,
         config: &ShardConfig,
         now: Now,
     ) {
         let mut spans: Vec<_> = kept.iter().map(SpanRecord::span).collect();
         if let Some(last) = spans.last_mut() {
-            let end_ms =
-                end.filter(|(began_ms, _)| *began_ms == last.began_ms).unwrap_or_default().1;
+            let end = end.filter(|end| end.began_ms == last.began_ms);
+            let end_ms = end.map_or(0, |end| end.stamp_ms);
             last.ended_ms = last.ended_ms.max(end_ms).saturating_add(END_EVERY_MS);
         }
         let machine = config.machine_clock;

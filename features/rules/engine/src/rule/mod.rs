@@ -1,5 +1,7 @@
 //! A rule on this node: the version in force, its state and its condition.
 
+mod advance;
+mod timers;
 mod turn;
 mod windows;
 
@@ -9,12 +11,14 @@ use std::sync::Arc;
 use outpost_actors::shard::{FeedEntry, FeedSpec};
 use outpost_flow::outcomes::Outcomes;
 use outpost_model::NodeId;
+use outpost_model::node_time::DateOffset;
 use outpost_rule_sql::{Absence, State};
 use outpost_wasm::Catalog;
 use tracing::warn;
 
 pub(crate) use turn::{Round, event_of};
 
+use self::timers::Timers;
 use crate::aside::Aside;
 use crate::backlog::Progress;
 use crate::placement::Placement;
@@ -42,8 +46,9 @@ pub(crate) struct Rule {
     pub needs_held: bool,
     /// Rows of the state that wait for a program.
     unread: StateRows,
-    /// The next tick of each timer, by the wall clock.
-    ticks_ms: Vec<u64>,
+    timers: Timers,
+    /// Of the dates in the state, the timers and the progress. `None` before the first turn.
+    date_offset: Option<DateOffset>,
     pub batch: usize,
     /// The time of its next turn, by the monotonic clock.
     pub wake_ms: Option<u64>,
@@ -91,7 +96,8 @@ impl Rule {
             state: State::new(settings.state),
             needs_held: false,
             unread: Vec::new(),
-            ticks_ms: Vec::new(),
+            timers: Timers::default(),
+            date_offset: None,
             batch: BATCH_ENTRIES,
             wake_ms: None,
             strikes: Strikes::default(),
@@ -190,7 +196,7 @@ impl Rule {
 
     /// The next turn starts the timers again and takes the held values, if this node runs the rule.
     pub fn begin(&mut self) {
-        self.ticks_ms.clear();
+        self.timers.stop();
         self.needs_held = self.program.as_ref().is_ok_and(|one| one.plan.aggregates_holds());
     }
 
@@ -218,7 +224,9 @@ impl Rule {
             return;
         }
         for (key, value) in std::mem::take(&mut self.unread) {
-            if !program.plan.restore(&mut self.state, &key, &value) {
+            if !self.timers.restore(&key, &value)
+                && !program.plan.restore(&mut self.state, &key, &value)
+            {
                 self.counts.add("state_damaged", 1);
                 self.report("a row of its state is damaged, and is dropped", 0);
                 commit.rows.push((rows::state(self.state_id, &key), None));

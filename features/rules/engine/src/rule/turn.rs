@@ -7,8 +7,9 @@ use bytes::Bytes;
 use outpost_actors::held::Pace;
 use outpost_actors::rules::{ResultOrigin, content_type};
 use outpost_actors::shard::{FeedEntry, is_of_each_node};
-use outpost_model::{NodeId, Now};
-use outpost_rule_sql::{Absence, Event, State, Verdict};
+use outpost_model::node_time::Stamp;
+use outpost_model::{Date, NodeId, Now, Time};
+use outpost_rule_sql::{Absence, Event, Moment, State, Verdict};
 use outpost_shadow::is_notification;
 use serde::Deserialize;
 use tracing::warn;
@@ -46,7 +47,20 @@ pub(crate) struct Round<'a> {
     pub cluster: &'a Cluster,
     /// The rules that read the events of single messages.
     pub observers: &'a [Arc<Program>],
+    /// The monotonic clock and the date of `time`.
     pub now: Now,
+    pub time: Time,
+    /// The start of the shard.
+    pub started: Stamp,
+    pub me: NodeId,
+}
+
+/// The source of a rule's results.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Cause<'a> {
+    /// A message with its lineage, or a tick.
+    Message(&'a [u8]),
+    Window,
 }
 
 /// The column that names the message of an event.
@@ -90,8 +104,12 @@ impl Rule {
         if let Some(placement) = &mut self.placement {
             placement.has_stranded = stranded_at.is_some();
         }
+        // The rule may not have followed a step of the date yet.
+        let offset = *self.date_offset.get_or_insert(round.time.offset());
         if self.follows().is_none() {
-            self.set_timers(program, now.wall_ms);
+            let date =
+                Date::new(offset.unix_ms_of(round.time.stamp), round.time.date.is_uncertain());
+            self.timers.begin(&program.timers, date, offset.unix_ms_of(round.started));
         } else if self.has_stale_state() {
             self.state = State::new(round.judge.settings.state);
             round.commit.cleared.push(rows::state(self.state_id, &[]));
@@ -101,7 +119,7 @@ impl Rule {
         let evicted = self.state.figures().evicted;
         let mut turn = Turn { rule: self, program, round, cpu_us: 0, outputs: 0, output_bytes: 0 };
         let taken = entries.iter().take_while(|entry| turn.take(entry)).count();
-        let is_done = taken == entries.len() && is_all && turn.advance(now.wall_ms);
+        let is_done = taken == entries.len() && is_all && turn.advance_to_now();
         if let Some(present) = held.filter(|_| is_done) {
             self.begin_holds(program, &present, round);
         }
@@ -156,16 +174,8 @@ impl Rule {
         self.strikes.paused_until_ms(now_ms).filter(|_| entries.is_empty()).unwrap_or(now_ms)
     }
 
-    /// Ticks fall on multiples of the period. A clock that was set back moves the next tick with it.
-    fn set_timers(&mut self, program: &Program, wall_ms: u64) {
-        self.ticks_ms.resize(program.timers.len(), u64::MAX);
-        for (tick_ms, (_, period_ms)) in self.ticks_ms.iter_mut().zip(&program.timers) {
-            *tick_ms = (*tick_ms).min((wall_ms / period_ms + 1) * period_ms);
-        }
-    }
-
     fn due_ms(&self) -> Option<u64> {
-        self.ticks_ms.iter().copied().chain(self.state.next_deadline_ms()).min()
+        self.timers.next_ms().into_iter().chain(self.state.next_deadline_ms()).min()
     }
 
     /// A former runner closes its open windows at their time. The rest of its state misses the messages since.
@@ -193,8 +203,7 @@ impl Rule {
 impl Turn<'_, '_> {
     /// `false`: the entry waits for another turn.
     fn take(&mut self, entry: &FeedEntry) -> bool {
-        self.note_progress(entry);
-        if !self.advance(entry.arrived_ms.unwrap_or(entry.wall_ms)) || self.is_over() {
+        if !self.advance_to_entry(entry) || self.is_over() {
             return false;
         }
         self.rule.strikes.handle_entry(entry.seq);
@@ -220,7 +229,8 @@ impl Turn<'_, '_> {
             held::handle_end(&self.program.plan, &mut self.rule.state, &event_of(entry));
         }
         let Some(topic) = topic else { return true };
-        let event = Event { topic, ..event_of(entry) };
+        let moment = Some(moment_of(entry, self.round.me));
+        let event = Event { topic, moment, ..event_of(entry) };
         if lineage::is_full(&lineage) {
             let cause =
                 format!("the message has passed {RULE_CHAIN_MAX} rules already (RULE_CHAIN_MAX)");
@@ -239,7 +249,7 @@ impl Turn<'_, '_> {
             self.rule.last_miss = Some(entry.clone());
         }
         let error = judgement.error().map(str::to_owned);
-        self.settle(&event, judgement, &lineage);
+        self.settle(&event, judgement, Cause::Message(&lineage));
         error.into_iter().for_each(|cause| self.keep_aside(entry, cause));
         true
     }
@@ -277,27 +287,6 @@ impl Turn<'_, '_> {
         self.round.commit.forwards.push((Arc::clone(&self.rule.feed), runner, entry));
     }
 
-    /// Runs the timers and closes the windows up to a time. `false`: the turn was over first.
-    fn advance(&mut self, wall_ms: u64) -> bool {
-        for (index, (topic, period_ms)) in self.program.timers.iter().enumerate() {
-            if self.rule.ticks_ms.get(index).is_none_or(|tick_ms| *tick_ms > wall_ms) {
-                continue;
-            }
-            // Missed ticks are not made up.
-            let tick_ms = wall_ms / period_ms * period_ms;
-            if !self.close_windows(tick_ms) || self.is_over() {
-                return false;
-            }
-            self.rule.ticks_ms[index] = tick_ms + period_ms;
-            let payload = format!(r#"{{"timestamp":{tick_ms}}}"#);
-            let event =
-                Event { topic, payload: payload.as_bytes(), wall_ms: tick_ms, ..Event::default() };
-            let judgement = self.round.judge.event(self.program, &mut self.rule.state, &event);
-            self.settle(&event, judgement, &[]);
-        }
-        self.close_windows(wall_ms)
-    }
-
     pub(super) fn is_over(&self) -> bool {
         self.cpu_us >= TURN_CPU_US
             || self.outputs >= TURN_OUTPUTS
@@ -305,7 +294,7 @@ impl Turn<'_, '_> {
             || self.rule.strikes.paused_until_ms(self.round.now.mono_ms).is_some()
     }
 
-    pub(super) fn settle(&mut self, event: &Event<'_>, judgement: Judgement, lineage: &[u8]) {
+    pub(super) fn settle(&mut self, event: &Event<'_>, judgement: Judgement, cause: Cause<'_>) {
         self.cpu_us += judgement.cpu_us;
         self.rule.counts.add(judgement.name(), 1);
         self.rule.trace.record(event, &judgement, self.rule.version);
@@ -323,11 +312,16 @@ impl Turn<'_, '_> {
         if judgement.outputs.is_empty() {
             return;
         }
+        let (lineage, is_window) = match cause {
+            Cause::Message(lineage) => (lineage, false),
+            Cause::Window => (&[][..], true),
+        };
         let lineage = Bytes::from([lineage, &lineage::mark(self.rule.name())].concat());
         let origin = ResultOrigin {
             lineage,
             wall_ms: event.wall_ms,
             is_time_uncertain: event.is_time_uncertain,
+            is_window,
             source: event.source.map(NodeId),
         };
         drop(judgement.results);
@@ -373,6 +367,16 @@ impl Turn<'_, '_> {
         let name = self.rule.name().to_owned();
         self.rule.aside.keep(&name, kept, self.round.commit);
         self.output_bytes += event.payload.len();
+    }
+}
+
+/// The message of another node counts at its own age, because it may be part of a backlog.
+fn moment_of(entry: &FeedEntry, me: NodeId) -> Moment {
+    let is_own = entry.source.is_none_or(|source| source == me);
+    Moment {
+        stamp: Stamp::from_ms(entry.message.accepted_wall_ms),
+        observed: entry.observed.filter(|_| is_own),
+        origin: (!is_own).then(|| entry.message.origin()),
     }
 }
 

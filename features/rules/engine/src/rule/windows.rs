@@ -3,7 +3,7 @@
 use outpost_actors::shard::FeedEntry;
 use outpost_rule_sql::{Event, Sources};
 
-use super::turn::Turn;
+use super::turn::{Cause, Turn};
 use crate::backlog::Waits;
 use crate::judge::Window;
 
@@ -61,7 +61,10 @@ impl Turn<'_, '_> {
             };
             let closed =
                 self.round.judge.window(program, &mut self.rule.state, (wall_ms, &reached_ms));
-            let Some((Window { last, sources, is_early }, judgement)) = closed else { return true };
+            let Some((Window { last, sources, is_early, is_time_uncertain }, judgement)) = closed
+            else {
+                return true;
+            };
             let absent = self.rule.progress.absent(sources, &waits);
             if let Some(node) = absent.filter(|node| !is_last && !runs_itself(*node)) {
                 let name =
@@ -73,7 +76,11 @@ impl Turn<'_, '_> {
                 self.count_incomplete("before a backlog has reached its end (WAITING_PANES_MAX)");
             }
             let source = if let Sources::Node(node) = sources { Some(node) } else { None };
-            self.settle(&Event { source, ..last.event() }, judgement, &[]);
+            self.settle(
+                &Event { source, is_time_uncertain, ..last.event() },
+                judgement,
+                Cause::Window,
+            );
         }
         false
     }

@@ -2,7 +2,7 @@
 
 use std::io::{ErrorKind, Read as _};
 use std::sync::mpsc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use outpost_sink_formats::http::{Request, Response, Secrets, basic, retry_after_s};
 use outpost_sink_formats::{Blame, Failure};
@@ -104,7 +104,7 @@ fn exchange(
     let header = |name: &str| {
         response.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     };
-    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let now_ms = outpost_system::clock::now().wall_ms;
     let retry_after_s = retry_after_s(header("retry-after"), header("date"), now_ms);
     let status = response.status().as_u16();
     let mut text = Vec::new();

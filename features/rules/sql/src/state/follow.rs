@@ -1,5 +1,10 @@
 //! The part of a run that advances the series of a message or a window.
 
+use std::time::Duration;
+
+use outpost_model::node_time::whole_ms;
+
+use super::debounce::Moment;
 use super::hold::{Held, Hold, Repeat};
 use super::planning::SeriesCall;
 use super::row::{Key, Memories};
@@ -73,24 +78,26 @@ impl<'a> Run<'a, '_> {
         }
         let now_ms = self.scope.event.wall_ms;
         let known_ms = self.earlier.as_ref().map_or(0, |earlier| earlier.until_ms.min(now_ms));
+        let at = self.scope.event.moment.unwrap_or_else(|| self.state.moment_at(now_ms));
         let memory = self.memories(key).entry(call.slot).or_default();
         let result = match held {
-            Some(held) => call.function.advance_held(memory, value, held, (known_ms, now_ms)),
-            None => call.function.advance(memory, value, now_ms),
+            Some(held) => call.function.advance_held(memory, value, held, at, (known_ms, now_ms)),
+            None => call.function.advance(memory, value, at, now_ms),
         };
-        let due_ms = call.function.due_ms(memory).filter(|due_ms| *due_ms > now_ms);
+        let rest = call.function.rest(memory);
         self.scope.slots[call.slot] = match (result, &*call.args) {
             (Value::Undefined, [_, _, default]) => self.scope.eval(default),
             (result, _) => result,
         };
-        if let Some(due_ms) = due_ms {
-            self.repeat_at(due_ms);
+        if let Some(rest) = rest {
+            self.repeat_after(at, rest);
         }
-        if let Series::Debounce { hold_ms } = call.function
+        if let Series::Debounce { hold } = call.function
             && held.is_none()
             && self.scope.slots[call.slot] == Value::Bool(true)
         {
-            self.scope.slots[call.slot] = self.scope.event.is_watched_for(hold_ms).into();
+            self.scope.slots[call.slot] =
+                self.scope.event.is_watched_for(whole_ms(hold) as f64).into();
         }
     }
 
@@ -133,8 +140,9 @@ impl<'a> Run<'a, '_> {
     }
 
     /// A rule with a window has no repeats, because it would count them as messages.
-    fn repeat_at(&mut self, due_ms: u64) {
-        let Event { topic, client_id, payload, wired, .. } = *self.scope.event;
+    fn repeat_after(&mut self, at: Moment, rest: Duration) {
+        let Event { topic, client_id, payload, wired, wall_ms, .. } = *self.scope.event;
+        let due_ms = wall_ms.saturating_add(whole_ms(rest));
         let is_needed = |hold: &&mut Hold| {
             hold.held != Held::Shadow
                 && due_ms < hold.repeat.as_ref().map_or(hold.until_ms, |repeat| repeat.due_ms)
@@ -149,6 +157,7 @@ impl<'a> Run<'a, '_> {
                 client_id: client_id.into(),
                 payload: payload.into(),
                 wired,
+                moment: Some(at.after(rest)),
             });
         }
     }

@@ -1,6 +1,7 @@
 //! The row of a group. Windows that overlap share its panes, so a message is added once.
 
 use minicbor::{Decode, Encode};
+use outpost_model::Date;
 
 use super::aggregate::{Aggregate, Total};
 use super::planning::Grouping;
@@ -66,6 +67,9 @@ pub(super) struct Pane {
     /// Only if newer messages have come while a window of this pane was waiting.
     #[n(5)]
     pub last: Option<Last>,
+    /// A message had an uncertain time. `None` is false.
+    #[n(6)]
+    pub is_uncertain: Option<bool>,
 }
 
 /// The values that a window takes from its last message.
@@ -123,6 +127,10 @@ impl Group {
         self.panes.is_empty() && self.spans.is_empty()
     }
 
+    pub fn has_uncertain_time(&self, extent: Extent) -> bool {
+        self.panes[..extent.panes].iter().any(|pane| pane.is_uncertain == Some(true))
+    }
+
     pub fn messages(&self) -> u64 {
         self.panes.iter().fold(0, |sum, pane| sum.saturating_add(pane.messages))
     }
@@ -165,9 +173,10 @@ impl Grouping {
         &self,
         group: &mut Group,
         (totals, last): (Vec<Total>, Last),
-        time_ms: u64,
+        time: Date,
         from: Sources,
     ) {
+        let time_ms = time.unix_ms();
         let is_overdue = self.window.due_ms(group).is_some_and(|due_ms| due_ms <= time_ms);
         let count = group.panes.len();
         let (place, is_continued) = self.window.place(&group.panes, time_ms);
@@ -183,8 +192,19 @@ impl Grouping {
             let sources = Some(from).filter(|from| *from != Sources::Local);
             group.panes.insert(
                 place,
-                Pane { first_ms, last_ms, messages: 1, totals, sources, last: None },
+                Pane {
+                    first_ms,
+                    last_ms,
+                    messages: 1,
+                    totals,
+                    sources,
+                    last: None,
+                    is_uncertain: None,
+                },
             );
+        }
+        if time.is_uncertain() {
+            group.panes[place].is_uncertain = Some(true);
         }
         if group.panes[place].last_ms > time_ms {
             return;

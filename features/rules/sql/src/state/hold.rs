@@ -9,13 +9,17 @@
 use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
+use outpost_model::node_time::whole_ms;
 
-use super::Sources;
 use super::planning::Program;
 use super::row::{Key, Row};
 use super::table::State;
 use super::window::{DAY_MS, LATEST_MS};
+use super::{Moment, Sources};
 use crate::{Event, Host};
+
+/// The date and the observed time of one event may differ by this much without a freeze.
+const JITTER_MS: u64 = 1_000;
 
 /// The kind of a value that holds until the next message on its topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -78,6 +82,9 @@ pub(super) struct Repeat {
     pub payload: Vec<u8>,
     #[n(4)]
     pub wired: Option<crate::Wired>,
+    /// The same time as `due_ms`, unless the node has been frozen since. Missing in the rows of earlier releases.
+    #[n(5)]
+    pub moment: Option<Moment>,
 }
 
 impl Held {
@@ -147,6 +154,22 @@ impl Hold {
 }
 
 impl Program {
+    /// Puts off a repeat that is due by its date, if a freeze has paused its wait. `false`: the repeat is due.
+    pub(super) fn put_off_repeat(state: &mut State, key: Key) -> bool {
+        let Some(mut hold) = Hold::read(state, key) else { return false };
+        let Some(repeat) = &mut hold.repeat else { return false };
+        let Some(due) = repeat.moment.and_then(|moment| moment.observed) else { return false };
+        let time = state.time(repeat.due_ms);
+        let rest_ms = whole_ms(due - time.observed);
+        if rest_ms <= JITTER_MS {
+            return false;
+        }
+        repeat.due_ms = time.date.unix_ms().max(repeat.due_ms).saturating_add(rest_ms);
+        hold.repeat.take_if(|repeat| repeat.due_ms >= hold.until_ms);
+        state.write(vec![(key, Some(hold.row()))]);
+        true
+    }
+
     /// Ends the values on the topics one level below `root`.
     pub(crate) fn end_device(&self, state: &mut State, root: &str, at_ms: u64) {
         for key in state.keys(Key::holds_below(root)) {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! planner ─▶ program ─▶ run ◀─▶ table ◀─▶ the store
-//!                        ├─ follow ─▶ series
+//!                        ├─ follow ─▶ series ─▶ debounce
 //!                        ├─ hold ─▶ span
 //!                        └─ window ─▶ aggregate
 //! ```
@@ -10,6 +10,7 @@
 //! The table holds each row encoded, as the store does. A run decodes the rows that it needs, and writes all of them back or none.
 
 mod aggregate;
+mod debounce;
 mod follow;
 mod group;
 mod hold;
@@ -18,13 +19,16 @@ mod row;
 mod run;
 mod series;
 mod span;
+mod step;
 mod table;
 mod window;
 
+pub use debounce::Moment;
 pub use group::Sources;
 pub use hold::{Absence, Held};
 pub(crate) use planning::{Program, is_function, plan};
 pub use run::Closed;
+pub use step::Step;
 pub use table::{State, StateFigures, StateLimits};
 
 /// The name of each function with state, and of each window.

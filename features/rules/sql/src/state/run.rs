@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use outpost_model::Date;
+
 use super::aggregate::{Aggregate, Total};
 use super::group::{Group, Last, Sources, Summary};
 use super::hold::{Held, Hold, Repeat};
@@ -25,6 +27,8 @@ pub struct Closed {
     /// The payload of the held value. A window has none.
     pub payload: Option<Vec<u8>>,
     pub end_ms: u64,
+    /// A message or the end had an uncertain time, or the date has stepped within the window.
+    pub is_time_uncertain: bool,
     pub sources: Sources,
     /// The window has closed before its sources have reached its end, because too many panes were waiting.
     pub is_early: bool,
@@ -77,10 +81,17 @@ impl Program {
     ) -> Option<Closed> {
         self.follow_removals(state, host);
         let Some(grouping) = &self.grouping else {
-            let key = state.earliest_due(wall_ms, reached_ms)?;
-            return self.repeat(plan, state, key, host, results);
+            loop {
+                let key = state.earliest_due(wall_ms, reached_ms)?;
+                if !Self::put_off_repeat(state, key) {
+                    return self.repeat(plan, state, key, host, results);
+                }
+            }
         };
         let window = grouping.window;
+        let cut_ms = state.cut_ms;
+        let wall_ms = cut_ms.map_or(wall_ms, |cut_ms| window.last_end_ms(cut_ms));
+        let reached_ms = &|sources| if cut_ms.is_some() { wall_ms } else { reached_ms(sources) };
         let latest = state.latest_due()?;
         let stranded = window.is_stranded(latest.0, wall_ms).then_some(latest.1);
         let key = state.earliest_due(wall_ms, reached_ms).or(stranded)?;
@@ -89,6 +100,10 @@ impl Program {
         let sources = group.sources();
         let end_ms = extent.end_ms;
         let is_early = (reached_ms(sources).saturating_add(1)..=wall_ms).contains(&end_ms);
+        let is_time_uncertain = group.has_uncertain_time(extent)
+            || state.time(end_ms).date.is_uncertain()
+            || end_ms > wall_ms
+            || (extent.start_ms + 1..end_ms).contains(&state.stepped_ms());
         let summary = grouping.close(&mut group, extent);
         if end_ms > wall_ms {
             // The clock has stepped far back, so the held values lie in the future.
@@ -106,8 +121,17 @@ impl Program {
         let topic = summary.last.topic.clone();
         let client_id = summary.last.client_id.clone();
         let wired = group.wired;
-        let event =
-            Event { topic: &topic, client_id: &client_id, wall_ms: end_ms, ..Event::window(wired) };
+        let mut moment = state.moment_at(end_ms);
+        // The backlog of another node has not paused with this one.
+        moment.observed.take_if(|_| sources != Sources::Local);
+        let event = Event {
+            topic: &topic,
+            client_id: &client_id,
+            wall_ms: end_ms,
+            is_time_uncertain,
+            moment: Some(moment),
+            ..Event::window(wired)
+        };
         let mut run = Run::new(self, Scope::new(plan, &event, host), state);
         let before = results.len();
         run.summarize(grouping, key, summary);
@@ -117,7 +141,17 @@ impl Program {
             state.write(rows);
             verdict
         });
-        Some(Closed { topic, client_id, wired, payload: None, end_ms, sources, is_early, verdict })
+        Some(Closed {
+            topic,
+            client_id,
+            wired,
+            payload: None,
+            end_ms,
+            is_time_uncertain,
+            sources,
+            is_early,
+            verdict,
+        })
     }
 
     /// Evaluates the last message of a topic again. That does not prolong its hold.
@@ -130,13 +164,16 @@ impl Program {
         results: &mut Results,
     ) -> Option<Closed> {
         let mut hold = Hold::read(state, key)?;
-        let Repeat { due_ms, topic, client_id, payload, wired } = hold.repeat.take()?;
+        let Repeat { due_ms, topic, client_id, payload, wired, moment } = hold.repeat.take()?;
+        let is_time_uncertain = state.time(due_ms).date.is_uncertain();
         state.write(vec![(key, Some(hold.row()))]);
         let event = Event {
             topic: &topic,
             payload: &payload,
             client_id: &client_id,
             wall_ms: due_ms,
+            is_time_uncertain,
+            moment,
             source: hold.source,
             wired,
             held: Some(hold.held),
@@ -158,6 +195,7 @@ impl Program {
             wired,
             payload: Some(payload),
             end_ms: due_ms,
+            is_time_uncertain,
             sources,
             is_early: false,
             verdict,
@@ -272,7 +310,7 @@ impl<'a, 's> Run<'a, 's> {
         grouping.add(
             &mut group,
             (totals, last),
-            time_ms,
+            Date::new(time_ms, event.is_time_uncertain),
             event.source.map_or(Sources::Local, Sources::Node),
         );
         group.spans.extend(span);

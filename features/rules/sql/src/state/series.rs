@@ -2,8 +2,12 @@
 //!
 //! In `ewma` and `zscore`, a held value counts once for each interval of its source, as if each reading had been published.
 
+use std::time::Duration;
+
+use super::debounce::{Moment, Wait};
 use super::hold::Held;
 use super::row::{Kept, digest};
+use super::step::Step;
 use crate::Value;
 use crate::expr::Expr;
 use crate::limits::LAG_MAX;
@@ -23,7 +27,7 @@ const ZSCORE_CEILING: f64 = 1e6;
 pub(super) enum Series {
     Lag { steps: usize },
     Changed,
-    Debounce { hold_ms: f64 },
+    Debounce { hold: Duration },
     Ewma { weight: f64 },
     Zscore { span: f64 },
 }
@@ -47,7 +51,8 @@ impl Series {
             "changed" => (args.len() == 1).then_some(Self::Changed).ok_or("changed(value)".into()),
             "debounce" => number
                 .filter(|seconds| *seconds > 0.0)
-                .map(|seconds| Self::Debounce { hold_ms: (seconds * 1000.0).round() })
+                .map(|seconds| Duration::from_millis((seconds * 1000.0).round() as u64))
+                .map(|hold| Self::Debounce { hold })
                 .ok_or("debounce(condition, seconds) with a number above 0".into()),
             "ewma" => number
                 .filter(|weight| *weight > 0.0 && *weight <= 1.0)
@@ -60,12 +65,22 @@ impl Series {
         }
     }
 
-    pub fn advance(self, memory: &mut Vec<Kept>, value: Value<'_>, now_ms: u64) -> Value<'static> {
+    /// `now_ms` is the date of the value.
+    pub fn advance(
+        self,
+        memory: &mut Vec<Kept>,
+        value: Value<'_>,
+        at: Moment,
+        now_ms: u64,
+    ) -> Value<'static> {
         self.take_pending(memory);
         match self {
             Self::Lag { steps } => lag(memory, value, steps),
             Self::Changed => changed(memory, value).into(),
-            Self::Debounce { hold_ms } => debounce(memory, &value, now_ms as f64, hold_ms).into(),
+            Self::Debounce { hold } => {
+                Wait::advance(memory, value.to_bool(), at, now_ms);
+                Wait::rest(memory, hold).is_some_and(|rest| rest.is_zero()).into()
+            }
             Self::Ewma { weight } => ewma(memory, &value, weight).into(),
             Self::Zscore { span } => zscore(memory, &value, span).into(),
         }
@@ -79,15 +94,16 @@ impl Series {
         memory: &mut Vec<Kept>,
         value: Value<'_>,
         held: Held,
+        at: Moment,
         (known_ms, now_ms): (u64, u64),
     ) -> Value<'static> {
         match self {
             Self::Ewma { .. } | Self::Zscore { .. } => {}
             Self::Debounce { .. } if known_ms < now_ms && held != Held::Shadow => {
                 memory.clear();
-                return self.advance(memory, value, now_ms);
+                return self.advance(memory, value, at, now_ms);
             }
-            _ => return self.advance(memory, value, now_ms),
+            _ => return self.advance(memory, value, at, now_ms),
         }
         let pending = self.take_pending(memory);
         if let Some([earlier, since_ms]) = pending {
@@ -95,17 +111,25 @@ impl Series {
         }
         let stays = held == Held::Shadow && value.is_undefined();
         let next = if stays { pending.map(|[earlier, _]| earlier) } else { value.to_f64() };
-        let result = self.advance(&mut memory.clone(), value, now_ms);
+        let result = self.advance(&mut memory.clone(), value, at, now_ms);
         if let Some(next) = next {
             memory.extend([next, now_ms as f64].map(|number| Kept(number.into())));
         }
         result
     }
 
-    /// The time at which `debounce` becomes true.
-    pub fn due_ms(self, memory: &[Kept]) -> Option<u64> {
-        let Self::Debounce { hold_ms } = self else { return None };
-        numbers(memory).map(|[since_ms]| (since_ms + hold_ms) as u64)
+    /// The time after the last value in which `debounce` becomes true.
+    pub fn rest(self, memory: &[Kept]) -> Option<Duration> {
+        let Self::Debounce { hold } = self else { return None };
+        Wait::rest(memory, hold).filter(|rest| !rest.is_zero())
+    }
+
+    /// Moves the time of a held value to the date after a step.
+    pub fn move_pending(self, memory: &mut Vec<Kept>, step: Step) {
+        if let Some([value, since_ms]) = self.take_pending(memory) {
+            let since_ms = step.moved_ms(since_ms as u64) as f64;
+            memory.extend([value, since_ms].map(|number| Kept(number.into())));
+        }
     }
 
     /// Removes a held value and its time from the memory.
@@ -157,17 +181,6 @@ fn changed(memory: &mut Vec<Kept>, value: Value<'_>) -> bool {
     let digest = Value::bytes(&digest(&[value])).into_owned();
     let before = std::mem::replace(memory, vec![Kept(digest.clone())]);
     before.first().is_none_or(|kept| kept.0 != digest)
-}
-
-/// Keeps the time since which the condition holds. A clock that steps back before it restarts the wait.
-fn debounce(memory: &mut Vec<Kept>, condition: &Value<'_>, now_ms: f64, hold_ms: f64) -> bool {
-    let since_ms = numbers(memory).map(|[since_ms]| since_ms.min(now_ms));
-    match condition.to_bool() {
-        Some(true) => keep(memory, [since_ms.unwrap_or(now_ms)]),
-        Some(false) => memory.clear(),
-        None => {}
-    }
-    numbers(memory).is_some_and(|[since_ms]| now_ms - since_ms >= hold_ms)
 }
 
 fn ewma(memory: &mut Vec<Kept>, value: &Value<'_>, weight: f64) -> Option<f64> {

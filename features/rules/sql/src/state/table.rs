@@ -4,19 +4,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
+use outpost_model::Time;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::hold::Hold;
 use super::row::{Due, Key, Memories, Row};
 use super::window::LATEST_MS;
-use super::{Program, Sources};
+use super::{Moment, Program, Sources};
 use crate::EvalError;
 
 const FORMAT: u8 = 1;
 
 /// The key under which [`State::closed_ms`] is stored.
 const CLOSED_KEY: &[u8] = b"c";
+
+/// The key under which [`State::stepped_ms`] is stored.
+const STEPPED_KEY: &[u8] = b"j";
 
 /// The memory of a row's entries in the maps of a [`State`].
 const ROW_OVERHEAD_BYTES: usize = 224;
@@ -51,6 +56,11 @@ pub struct State {
     evicted: u64,
     closed_ms: u64,
     closed_changed: bool,
+    stepped_ms: u64,
+    stepped_changed: bool,
+    time: Option<Time>,
+    /// During a step of the date: the windows that have begun by this time are due.
+    pub(super) cut_ms: Option<u64>,
     /// The [version](crate::Host::removals_version) of the removals that have ended their held values.
     pub(super) removals_version: Option<u64>,
 }
@@ -78,6 +88,10 @@ impl State {
             evicted: 0,
             closed_ms: 0,
             closed_changed: false,
+            stepped_ms: 0,
+            stepped_changed: false,
+            time: None,
+            cut_ms: None,
             removals_version: None,
         }
     }
@@ -86,6 +100,12 @@ impl State {
     pub fn set_limits(&mut self, limits: StateLimits) {
         self.limits = limits;
         self.evict();
+    }
+
+    /// The time to which the rule has come. Without it, the dates of events count as those of an undisturbed node.
+    pub fn set_time(&mut self, time: Time) {
+        self.time = Some(time);
+        self.cut_ms = None;
     }
 
     pub fn figures(&self) -> StateFigures {
@@ -108,6 +128,9 @@ impl State {
         if std::mem::take(&mut self.closed_changed) {
             changes.push((CLOSED_KEY.into(), Some(seal(CLOSED_KEY, self.closed_ms, &[]))));
         }
+        if std::mem::take(&mut self.stepped_changed) {
+            changes.push((STEPPED_KEY.into(), Some(seal(STEPPED_KEY, self.stepped_ms, &[]))));
+        }
         changes
     }
 
@@ -115,6 +138,10 @@ impl State {
         let (number, bytes) = unseal(key, value).filter(|(number, _)| *number <= LATEST_MS)?;
         if key == CLOSED_KEY {
             self.closed_ms = number;
+            return Some(());
+        }
+        if key == STEPPED_KEY {
+            self.stepped_ms = number;
             return Some(());
         }
         let key = Key(key.try_into().ok()?);
@@ -143,6 +170,31 @@ impl State {
 
     pub(super) fn keys(&self, range: RangeInclusive<Key>) -> Vec<Key> {
         self.entries.range(range).map(|(key, _)| *key).collect()
+    }
+
+    /// All keys, the least recently used first.
+    pub(super) fn keys_by_use(&self) -> Vec<Key> {
+        self.by_use.iter().map(|(_, key)| *key).collect()
+    }
+
+    /// The time to which the rule has come, when it evaluates an event of this date.
+    pub(super) fn time(&self, date_ms: u64) -> Time {
+        self.time.unwrap_or(Time::undisturbed(date_ms))
+    }
+
+    pub(super) fn moment_at(&self, date_ms: u64) -> Moment {
+        let time = self.time(date_ms);
+        Moment::before(time, Duration::from_millis(time.date.unix_ms().saturating_sub(date_ms)))
+    }
+
+    /// The new date at the last step that has closed windows. A window around it lacks the messages of those.
+    pub(super) fn stepped_ms(&self) -> u64 {
+        self.stepped_ms
+    }
+
+    pub(super) fn set_stepped_ms(&mut self, stepped_ms: u64) {
+        self.stepped_changed = true;
+        self.stepped_ms = stepped_ms;
     }
 
     /// The group with the earliest window that has ended, and whose sources have reached that end.

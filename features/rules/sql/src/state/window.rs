@@ -1,7 +1,7 @@
 //! The kinds of windows: their arguments, their panes and their ends.
 //!
-//! The wall clock may step. After a short step back, messages count in the oldest window that is still open. After a long one, the
-//! windows that lie ahead are closed, and new ones follow the clock.
+//! The [steps](super::step) of the date within a process move the state. The date may also step back between two processes. After a
+//! short step, messages count in the oldest window that is still open. After a long one, the windows that lie ahead are closed.
 //!
 //! A message from another node counts at its own time, however late it is.
 
@@ -154,6 +154,14 @@ impl Window {
     pub fn steady_ms(self, wall_ms: u64, reached_ms: u64) -> u64 {
         let is_short = reached_ms.saturating_sub(wall_ms) <= self.short_step_ms();
         if is_short { wall_ms.max(reached_ms) } else { wall_ms }
+    }
+
+    /// No window of the calendar that has begun at this time ends later.
+    pub fn last_end_ms(self, time_ms: u64) -> u64 {
+        match self {
+            Self::Hopping { length_ms, .. } => time_ms.saturating_add(length_ms),
+            _ => time_ms,
+        }
     }
 
     /// Whether a deadline was set before a long step back.

@@ -16,6 +16,7 @@ mod random_text;
 mod reference;
 mod series;
 mod spoiled;
+mod steps;
 mod storage;
 mod support;
 mod templates;

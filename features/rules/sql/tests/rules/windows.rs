@@ -136,6 +136,7 @@ fn groups_close_one_by_one_with_the_fields_of_their_last_message() {
         wired: None,
         payload: None,
         end_ms: 10_000,
+        is_time_uncertain: false,
         sources: outpost_rule_sql::Sources::Local,
         is_early: false,
         verdict: Ok(Verdict::Fired),

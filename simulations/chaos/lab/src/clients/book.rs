@@ -46,7 +46,7 @@ pub struct Book {
 
 impl Book {
     pub fn new(clock: Clock) -> Self {
-        let wall = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        let wall = outpost_system::clock::now().wall_ms;
         let epoch_ms = wall.saturating_sub(clock.now() / 1_000);
         Self {
             clock,

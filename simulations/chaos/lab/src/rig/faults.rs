@@ -178,7 +178,9 @@ impl Rig {
             Box::pin(async move {
                 let answer = node.site.address.ask("GET", "/healthz", None).await;
                 let date = answer.ok().and_then(|answer| answer.date);
-                let error = date.map(|date| unix_seconds(date) - unix_seconds(SystemTime::now()));
+                let error = date.map(|date| {
+                    unix_seconds(date) - unix_seconds(outpost_system::clock::machine_time())
+                });
                 error.is_some_and(|error| (wanted - 2..=wanted).contains(&error))
             })
         };

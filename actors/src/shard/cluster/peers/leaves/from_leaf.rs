@@ -233,7 +233,7 @@ impl Shard {
         } else {
             let feeds = [HEALTH, ALARM].map(|topic| self.readers_of(topic)).concat();
             let feeds: Vec<_> = feeds.into_iter().map(Recipient::Feed).collect();
-            self.raise_health(event);
+            self.raise_health_of_leaf(event, sent);
             self.releases().note_receivers(leaf, 0, &feeds);
             self.peers.note_origin(sent.id, numbered);
         }

@@ -1,13 +1,20 @@
-//! The node's only access to clocks, and the time for checking certificates.
+//! The only access to the clocks of the machine. `clippy.toml` forbids any other.
+//!
+//! | to | read |
+//! |---|---|
+//! | date a reading, or measure a wait that outlasts a restart | [`Clock::time`] |
+//! | drive the shard and the other cores, or time a request | [`now`] |
+//! | check a certificate | [`CertificateClock`] |
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use outpost_actors::shard::MachineClock;
-use outpost_model::Now;
+use outpost_model::node_time::Basis;
 pub use outpost_model::utc;
+use outpost_model::{Date, Now, Time};
+use parking_lot::Mutex;
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
 
@@ -28,6 +35,35 @@ thread_local! {
     static WALL: Cell<(u64, u64)> = const { Cell::new((u64::MAX, 0)) };
 }
 
+/// The time of one node. Its shard decides that time and publishes it here, and the other threads read it. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Clock(Arc<Mutex<Option<(Time, Basis)>>>);
+
+impl Clock {
+    /// The shard publishes at least at every [beat](crate::beat::BEAT). Without news, readers take the node for frozen.
+    pub fn publish(&self, time: Time, basis: Basis) {
+        *self.0.lock() = Some((time, basis));
+    }
+
+    pub fn time(&self) -> Time {
+        let published = *self.0.lock();
+        let Now { mono_ms, wall_ms } = now();
+        let before_start = || Time { mono_ms, date: Date::new(wall_ms, true), ..Time::default() };
+        published.map_or_else(before_start, |(time, _)| time.at(mono_ms))
+    }
+
+    /// The present date in milliseconds since 1970.
+    pub fn date_ms(&self) -> u64 {
+        self.time().date.unix_ms()
+    }
+
+    /// The reason to believe the date.
+    pub fn basis(&self) -> Basis {
+        self.0.lock().map_or(Basis::None, |(_, basis)| basis)
+    }
+}
+
+/// The monotonic clock and the wall clock. The wall clock has no correction, except that a leaf may follow its hub.
 pub fn now() -> Now {
     now_and_us().0
 }
@@ -83,26 +119,22 @@ pub fn follow_hub(hub_ms: u64) {
 
 /// Whether systemd-timesyncd has set the clock. The kernel knows of every such service, but the filter of the systemd unit ends a
 /// process that calls `adjtimex`.
-pub(crate) fn is_synchronized() -> bool {
+pub fn is_synchronized() -> bool {
     synchronized_at().is_some()
 }
 
 /// systemd-timesyncd touches this file each time that it reaches its server.
-pub(crate) fn synchronized_at() -> Option<SystemTime> {
+pub fn synchronized_at() -> Option<SystemTime> {
     std::fs::metadata("/run/systemd/timesync/synchronized").ok()?.modified().ok()
 }
 
-/// Without Linux's `/proc`, each start counts as a boot.
-pub(crate) fn machine_clock(is_leaf: bool) -> MachineClock {
+/// A number that differs for each boot, and the time since the boot minus the monotonic clock. The number is 0 without Linux's
+/// `/proc`, and each start then counts as a boot.
+pub fn boot() -> (u64, i64) {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let boot = parse_boot(&read("/proc/sys/kernel/random/boot_id"), &read("/proc/uptime"));
     let (boot, uptime_ms) = boot.unwrap_or_default();
-    MachineClock {
-        boot,
-        uptime_less_mono_ms: uptime_ms.saturating_sub_unsigned(now().mono_ms),
-        is_synchronized: is_synchronized(),
-        needs_comparison: is_leaf,
-    }
+    (boot, uptime_ms.saturating_sub_unsigned(now().mono_ms))
 }
 
 /// The low half of the boot's UUID, and the milliseconds since the boot.
@@ -112,8 +144,14 @@ fn parse_boot(id: &str, uptime: &str) -> Option<(u64, i64)> {
     Some((id as u64, (uptime_s * 1_000.0) as i64))
 }
 
+/// The machine's own clock, for comparisons with the times of its files.
+#[expect(clippy::disallowed_methods, reason = "this is the one reading")]
+pub fn machine_time() -> SystemTime {
+    SystemTime::now()
+}
+
 fn machine_us() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
+    machine_time().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
 }
 
 /// The monotonic clock in microseconds.

@@ -1,0 +1,196 @@
+//! The ticks of a rule's timers. They fall on multiples of their period, and each fires once, whatever the date does.
+//!
+//! A tick fires only if it lies after the start of the timer, and half a period after the last one. A step of the date moves
+//! both of these times with it.
+
+use std::collections::BTreeMap;
+
+use outpost_model::Date;
+use outpost_rule_sql::Step;
+
+/// The start of the keys of the last ticks, among the rows of the rule's state. The topic of the timer follows.
+const ROWS: &[u8] = b"tick/";
+
+/// The last tick of a shorter timer is not stored. A restart takes about as long, and each tick would cost a sync.
+const STORED_PERIOD_MS_MIN: u64 = 60_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Timers {
+    /// In the order of the program. Empty until the rule runs.
+    running: Vec<Timer>,
+    /// The last tick of each topic.
+    fired_ms: BTreeMap<String, u64>,
+    /// The same from the store, until the timers begin.
+    restored_ms: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Timer {
+    period_ms: u64,
+    began_ms: u64,
+    next_ms: u64,
+}
+
+impl Timers {
+    /// `false`: the row is no tick.
+    pub fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
+        let topic = key.strip_prefix(ROWS).and_then(|topic| str::from_utf8(topic).ok());
+        let Some((topic, bytes)) = topic.zip(value.first_chunk()) else { return false };
+        self.restored_ms.insert(topic.to_owned(), u64::from_be_bytes(*bytes));
+        true
+    }
+
+    pub fn stop(&mut self) {
+        self.running.clear();
+    }
+
+    /// Starts the timers unless they run. `started_ms` is the start of this process.
+    pub fn begin(&mut self, timers: &[(Box<str>, u64)], date: Date, started_ms: u64) {
+        if !self.running.is_empty() {
+            return;
+        }
+        let now_ms = date.unix_ms();
+        for (topic, period_ms) in timers {
+            // A certain date shows that a clock was far ahead, and the tick may truly be long ago.
+            let counts = |ms: &u64| date.is_uncertain() || *ms < now_ms + period_ms / 2;
+            if let Some(stored_ms) = self.restored_ms.remove(&**topic).filter(counts) {
+                self.fired_ms.insert(topic.to_string(), stored_ms.min(started_ms));
+            }
+            let next_ms = (now_ms / period_ms + 1) * period_ms;
+            self.running.push(Timer { period_ms: *period_ms, began_ms: now_ms, next_ms });
+        }
+        self.fired_ms.retain(|topic, _| timers.iter().any(|(own, _)| **own == **topic));
+    }
+
+    /// The last tick by the new date is due, because it may have been skipped.
+    pub fn follow(&mut self, step: Step) {
+        for timer in &mut self.running {
+            timer.began_ms = timer.began_ms.saturating_add_signed(step.by_ms);
+            timer.next_ms = step.after_ms() / timer.period_ms * timer.period_ms;
+        }
+        self.fired_ms.values_mut().for_each(|ms| *ms = step.moved_ms(*ms));
+    }
+
+    pub fn next_ms(&self) -> Option<u64> {
+        self.running.iter().map(|timer| timer.next_ms).min()
+    }
+
+    /// The tick of a timer that is to fire at this date. Missed ticks are not made up.
+    pub fn poll(&mut self, index: usize, topic: &str, date_ms: u64) -> Option<u64> {
+        let timer = self.running.get_mut(index).filter(|timer| timer.next_ms <= date_ms)?;
+        let tick_ms = date_ms / timer.period_ms * timer.period_ms;
+        let is_rested = |fired_ms: &u64| tick_ms >= fired_ms + timer.period_ms / 2;
+        if tick_ms > timer.began_ms && self.fired_ms.get(topic).is_none_or(is_rested) {
+            return Some(tick_ms);
+        }
+        timer.next_ms = tick_ms + timer.period_ms;
+        None
+    }
+
+    /// Notes a tick of [`Timers::poll`]. Returns the key and the value of its row, if it needs one.
+    pub fn fire(&mut self, index: usize, topic: &str, tick_ms: u64) -> Option<(Vec<u8>, Vec<u8>)> {
+        let timer = self.running.get_mut(index)?;
+        timer.next_ms = tick_ms + timer.period_ms;
+        self.fired_ms.insert(topic.to_owned(), tick_ms);
+        let row = || ([ROWS, topic.as_bytes()].concat(), tick_ms.to_be_bytes().to_vec());
+        (timer.period_ms >= STORED_PERIOD_MS_MIN).then(row)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+    const MIDNIGHT_H: u64 = 480_000;
+    const DAILY: &str = "$timer/1d";
+
+    #[test]
+    fn a_step_fires_a_skipped_tick_only_if_the_timer_has_run_at_its_true_time() {
+        let ticks = |true_start_h: u64| {
+            let mut node = Node::start(true_start_h - 5, false, Vec::new());
+            node.wait(2);
+            node.step(5);
+            node.ticks
+        };
+        assert_eq!(ticks(MIDNIGHT_H - 1), [MIDNIGHT_H]);
+        assert_eq!(ticks(MIDNIGHT_H + 1), [] as [u64; 0]);
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_and_forth_repeats_no_tick_and_loses_none() {
+        for by_h in [-3, 3, 30, -2_000] {
+            let mut node = Node::start(MIDNIGHT_H - 1, false, Vec::new());
+            node.wait(2);
+            node.step(by_h);
+            node.wait(4);
+            node.step(-by_h);
+            node.wait(24);
+            assert_eq!(node.ticks, [MIDNIGHT_H, MIDNIGHT_H + 24], "{by_h}");
+        }
+    }
+
+    #[test]
+    fn a_boot_with_an_earlier_clock_does_not_repeat_the_last_tick() {
+        let mut before = Node::start(MIDNIGHT_H - 1, false, Vec::new());
+        before.wait(2);
+        for is_uncertain in [false, true] {
+            let mut node = Node::start(MIDNIGHT_H - 2, is_uncertain, before.rows.clone());
+            node.wait(27);
+            assert_eq!(node.ticks, [MIDNIGHT_H + 24]);
+        }
+    }
+
+    #[test]
+    fn a_stored_tick_in_the_far_future_does_not_silence_the_timer() {
+        let mut before = Node::start(MIDNIGHT_H + 24 * 365 - 1, false, Vec::new());
+        before.wait(2);
+        let mut node = Node::start(MIDNIGHT_H - 2, false, before.rows);
+        node.wait(3);
+        assert_eq!(node.ticks, [MIDNIGHT_H]);
+    }
+
+    struct Node {
+        timers: Timers,
+        date_ms: u64,
+        started_ms: u64,
+        ticks: Vec<u64>,
+        rows: Vec<(Vec<u8>, Vec<u8>)>,
+    }
+
+    impl Node {
+        fn start(date_h: u64, is_uncertain: bool, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Self {
+            let mut timers = Timers::default();
+            rows.iter().for_each(|(key, value)| assert!(timers.restore(key, value)));
+            let date_ms = date_h * HOUR_MS;
+            timers.begin(
+                &[(DAILY.into(), 24 * HOUR_MS)],
+                Date::new(date_ms, is_uncertain),
+                date_ms,
+            );
+            Self { timers, date_ms, started_ms: date_ms, ticks: Vec::new(), rows }
+        }
+
+        fn wait(&mut self, hours: u64) {
+            for _ in 0..hours {
+                self.date_ms += HOUR_MS;
+                self.look();
+            }
+        }
+
+        fn step(&mut self, by_h: i64) {
+            let by_ms = by_h * HOUR_MS as i64;
+            self.timers.follow(Step { at_ms: self.date_ms, by_ms, started_ms: self.started_ms });
+            self.date_ms = self.date_ms.saturating_add_signed(by_ms);
+            self.started_ms = self.started_ms.saturating_add_signed(by_ms);
+            self.look();
+        }
+
+        fn look(&mut self) {
+            if let Some(tick_ms) = self.timers.poll(0, DAILY, self.date_ms) {
+                self.rows.extend(self.timers.fire(0, DAILY, tick_ms));
+                self.ticks.push(tick_ms / HOUR_MS);
+            }
+        }
+    }
+}
