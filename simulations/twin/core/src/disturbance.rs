@@ -32,9 +32,11 @@ pub enum Disturbance {
     Move,
     /// A spare with an empty disk replaces the gateway.
     Replace,
+    /// A spare gets a backup in which the job still waits.
+    Restore,
 }
 
-pub const DISTURBANCES: [(Disturbance, &str, Switch); 15] = [
+pub const DISTURBANCES: [(Disturbance, &str, Switch); 16] = [
     (Disturbance::Calm, "calm", On),
     (Disturbance::Restart, "restart", On),
     (Disturbance::PowerCut, "power-cut", On),
@@ -50,6 +52,7 @@ pub const DISTURBANCES: [(Disturbance, &str, Switch); 15] = [
     (Disturbance::Balancer, "balancer", Needs("members share what they learn about a device")),
     (Disturbance::Move, "move", Needs("the state of a device follows the device")),
     (Disturbance::Replace, "replace", Needs("a spare learns the state of the site's jobs")),
+    (Disturbance::Restore, "restore", Needs("a restored gateway waits for the state of its jobs")),
 ];
 
 impl Disturbance {
@@ -72,8 +75,8 @@ impl Disturbance {
             Self::StoppedClock => part == Part::Rows,
             // Alarms of the sensors behind a gateway depend on that gateway.
             Self::OneConnection => part != Part::Alarms,
-            // The spare has none of the old disk: no history, no queue, no state of rules.
-            Self::Replace => matches!(part, Part::Shadows | Part::Jobs),
+            // The spare lacks the history, the queues and the state of rules from the old disk.
+            Self::Replace | Self::Restore => matches!(part, Part::Shadows | Part::Jobs),
             _ => true,
         }
     }

@@ -57,11 +57,13 @@ pub enum Harm {
     },
     /// The node is killed, and a spare joins under its name.
     Replace,
+    /// The node is killed, and a spare starts from its backup.
+    Restore,
 }
 
 impl Harm {
     pub fn stops_node(self) -> bool {
-        matches!(self, Self::Restart | Self::PowerCut | Self::Freeze | Self::Replace)
+        !matches!(self, Self::Cut | Self::WrongClock { .. })
     }
 }
 
@@ -132,6 +134,7 @@ impl Plan {
             D::WrongClock => self.wrong_step(span, dice),
             D::Move => one(CLOUD, pick(dice, &[Harm::Cut, Harm::PowerCut]), long),
             D::Replace => one(SITE, Harm::Replace, span),
+            D::Restore => one(SITE, Harm::Restore, span),
         }
     }
 
@@ -169,7 +172,7 @@ fn layout_for(disturbance: Disturbance, dice: &mut Dice) -> Layout {
     use Disturbance as D;
     match disturbance {
         D::Calm | D::StoppedClock | D::OneConnection => Layout::Lone,
-        D::Cut | D::Alike | D::Replace => Layout::Leaf,
+        D::Cut | D::Alike | D::Replace | D::Restore => Layout::Leaf,
         D::Members | D::Once | D::Balancer | D::Move => Layout::Members,
         D::Restart | D::PowerCut | D::WrongClock | D::Freeze | D::Mixed => {
             pick(dice, &[Layout::Lone, Layout::Leaf, Layout::Leaf])

@@ -24,6 +24,8 @@ pub const LENGTH_MIN: Ms = 10 * MINUTE;
 pub const CYCLE: Ms = 4 * MINUTE;
 /// The creation of the job. The latecomer is added one cycle later.
 pub const JOB_AT: Ms = 30 * SECOND;
+/// The worker has no power until then, so the job waits at the site.
+pub const WORK_AT: Ms = MINUTE;
 
 const CLEAR: Ms = 30 * SECOND;
 /// 2036-05-17, in milliseconds since 1970.
@@ -167,7 +169,7 @@ impl World {
         add(dice, names::MOTOR, Role::Motor, Vec::new(), None);
         add(dice, names::PANEL, Role::Panel, Vec::new(), None);
         let [worker, shelved, latecomer] = names::WORKERS;
-        add(dice, worker, Role::Worker, Vec::new(), None);
+        add(dice, worker, Role::Worker, vec![Span::lasting(0, WORK_AT)], None);
         add(dice, shelved, Role::Worker, Vec::new(), Some(-DAY));
         let unborn = vec![Span { from: -DAY, until: JOB_AT + CYCLE }];
         add(dice, latecomer, Role::Worker, unborn, None);

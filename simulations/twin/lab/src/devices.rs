@@ -172,7 +172,10 @@ impl<'a> Devices<'a> {
                 client.publish(&self.own(&names::presence_of(device.name)), "online", true);
             }
             Role::Panel => client.subscribe(&format!("hw/{}", names::FAN)),
-            Role::Worker => client.subscribe(&thing(device, "jobs/start-next/accepted")),
+            Role::Worker => {
+                client.subscribe(&thing(device, "jobs/start-next/accepted"));
+                client.publish(&thing(device, "jobs/start-next"), "{}", false);
+            }
             Role::Motor => {
                 client.subscribe(&thing(device, "shadow/update/delta"));
                 client.subscribe(&thing(device, "shadow/get/accepted"));

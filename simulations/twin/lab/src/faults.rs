@@ -1,12 +1,17 @@
 //! Carries out the faults of a plan, each at its time.
 
 use outpost_twin_core::plan::{Fault, Harm, Layout};
+use outpost_twin_core::world::{JOB_AT, WORK_AT};
 
 use crate::lab::{Lab, Played};
 
 impl Lab<'_> {
     /// Runs the world until the end of the last fault.
     pub fn play_faults(&mut self) -> Played {
+        if self.plan.faults.iter().any(|fault| fault.harm == Harm::Restore) {
+            self.run_until(JOB_AT.midpoint(WORK_AT))?;
+            self.back_up()?;
+        }
         let edges =
             |fault: &Fault| [(fault.span.from, true, *fault), (fault.span.until, false, *fault)];
         let mut edges: Vec<_> = self.plan.faults.iter().flat_map(edges).collect();
@@ -44,6 +49,10 @@ impl Lab<'_> {
                 machine.kill();
                 self.make_spare()?;
             }
+            Harm::Restore => {
+                machine.kill();
+                self.restore()?;
+            }
         }
         Ok(())
     }
@@ -56,7 +65,7 @@ impl Lab<'_> {
                 self.wait(|lab| Ok(lab.machines[node].exit.ok_or("a node does not stop")?))?;
                 self.start(node)?;
             }
-            Harm::PowerCut | Harm::Replace => {
+            Harm::PowerCut | Harm::Replace | Harm::Restore => {
                 self.machines[node].boot(date)?;
                 self.machines[node].set_clock_error(self.clock_error(node));
                 self.start(node)?;

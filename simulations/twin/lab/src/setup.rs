@@ -14,6 +14,9 @@ use crate::installation;
 use crate::lab::{Lab, Played};
 use crate::operator;
 
+/// A file at the desk.
+const BACKUP: &str = "site.tar.gz";
+
 impl Lab<'_> {
     pub fn set_up(&mut self) -> Played {
         if self.plan.layout != Layout::Lone {
@@ -48,6 +51,16 @@ impl Lab<'_> {
         })
     }
 
+    pub fn back_up(&mut self) -> Played {
+        self.command(&["backup", BACKUP, "-c", &self.path(SITE, "outpost.toml")]).map(drop)
+    }
+
+    pub fn restore(&mut self) -> Played {
+        let data = self.path(SITE, "data");
+        fs::remove_dir_all(&data)?;
+        self.command(&["restore", BACKUP, "--data-dir", &data]).map(drop)
+    }
+
     /// Gives the site an empty disk and a new join command.
     pub fn make_spare(&mut self) -> Played {
         fs::remove_dir_all(self.home(SITE))?;
@@ -60,7 +73,8 @@ impl Lab<'_> {
         if !self.has_wrong_clock(node) && self.has_timesyncd(node) {
             self.machines[node].synchronize(self.date())?;
         }
-        Ok(self.machines[node].start(self.program, &["node", "-c", "node/outpost.toml"])?)
+        let file = self.path(node, "outpost.toml");
+        Ok(self.machines[node].start(self.program, &["node", "-c", &file])?)
     }
 
     pub fn has_timesyncd(&self, node: usize) -> bool {

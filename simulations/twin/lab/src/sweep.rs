@@ -59,7 +59,10 @@ impl Sweep {
     /// One calm run, and one run for each disturbance.
     pub fn run_seed(&self, seed: u64) -> Vec<Outcome> {
         let world = World::new(seed, self.parts.clone(), self.length);
-        let folder = Folder::below(&parent_folder(), self.keep);
+        // A backup takes no file from below `/dev`.
+        let has_backup = self.disturbances.contains(&Disturbance::Restore);
+        let parent = if has_backup { std::env::temp_dir() } else { parent_folder() };
+        let folder = Folder::below(&parent, self.keep);
         let run = |plan: &Plan, name: &str| {
             let folder = folder.as_ref()?.path().join(name);
             self.run(&world, plan, &folder).map_err(|why| format!("{name}: {why}"))

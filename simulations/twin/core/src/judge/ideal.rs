@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::names;
 use crate::record::{Record, Row, Sent, Signal};
 use crate::time::{MINUTE, Ms, SECOND};
-use crate::world::{HOLD, JOB_AT, PERIOD, Role, SILENCE, WINDOW, World, cycle};
+use crate::world::{HOLD, PERIOD, Role, SILENCE, WINDOW, WORK_AT, World, cycle};
 
 pub fn ideal(world: &World) -> Record {
     let mut record = Record::default();
@@ -94,6 +94,6 @@ fn signals(world: &World) -> Vec<Signal> {
     world.in_each_cycle(cycle::DEMAND).for_each(|demand| add(demand.from, names::PUMP, 1));
     add(0, names::HEATER, 1);
     world.orders().iter().for_each(|order| add(order.at, names::MOTOR, order.speed));
-    add(JOB_AT, names::WORKERS[0], 1);
+    add(WORK_AT, names::WORKERS[0], 1);
     signals
 }

@@ -7,7 +7,7 @@ use super::readings::prompt;
 use super::{Case, Flaw, shown};
 use crate::names;
 use crate::time::{MINUTE, SECOND, Span};
-use crate::world::{JOB_AT, PERIOD, cycle};
+use crate::world::{PERIOD, WORK_AT, cycle};
 
 /// A unit is polled each second, so the node may act on a state that is so old.
 const POLL_LAG: i64 = 2 * SECOND;
@@ -75,7 +75,7 @@ impl Case<'_> {
             let name = format!("runs of the job at {worker}");
             let series = Series { slack: PERIOD, ..prompt(name, &subjects) };
             let runs = self.signals(worker).into_iter().map(|(at, _)| Seen { key: 0, at });
-            let dues = Vec::from_iter((place == 0).then(|| Due::new(0, JOB_AT, None)));
+            let dues = Vec::from_iter((place == 0).then(|| Due::new(0, WORK_AT, None)));
             self.compare(&series, &dues, &runs.collect::<Vec<_>>());
         }
     }
