@@ -24,4 +24,6 @@ mod shadows;
 mod sinks;
 mod storage;
 mod tidy;
+#[cfg(target_os = "linux")]
+mod twin;
 mod wires;
