@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use outpost_actors::shard::{FeedSpec, Shard};
-use outpost_model::Now;
+use outpost_model::{Now, Time};
 use outpost_rule_engine::{
     Action, Commit, Definition, Engine, History, Input, Program, Settings, ShadowError,
     Surroundings,
@@ -119,8 +119,11 @@ impl Rules {
         let Some(Running { engine, dice, phase, .. }) = &mut self.running else { return };
         *phase = match std::mem::take(phase) {
             Phase::Idle => {
-                let wall_ms = now.wall_ms + if self.is_flushing { FLUSH_MS } else { 0 };
-                let input = engine.request(now.mono_ms).read(shard, Now { wall_ms, ..now });
+                let mut input = engine.request(now.mono_ms).read(shard, now);
+                if self.is_flushing {
+                    let Time { mono_ms, .. } = input.time;
+                    input.time = Time { mono_ms, ..input.time.at(mono_ms + FLUSH_MS) };
+                }
                 if input.has_turns() {
                     Phase::Read(Box::new(input))
                 } else {

@@ -123,7 +123,7 @@ fn the_observed_time_leaves_out_a_freeze_and_a_power_cut_and_never_goes_back() {
     };
     let before_ms = observed_ms(&mut world);
     for _ in 0..30 {
-        world.skip(2_000);
+        world.skip(1_999); // and the millisecond of a turn
         observed_ms(&mut world);
     }
     assert_eq!(observed_ms(&mut world), before_ms + 60_000);

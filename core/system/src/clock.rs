@@ -37,16 +37,27 @@ thread_local! {
 
 /// The time of one node. Its shard decides that time and publishes it here, and the other threads read it. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Clock(Arc<Mutex<Option<(Time, Basis)>>>);
+pub struct Clock(Arc<Mutex<Published>>);
+
+#[derive(Debug, Default)]
+struct Published {
+    latest: Option<(Time, Basis)>,
+    /// The last time that a hub or a time service has confirmed.
+    confirmed: Option<Time>,
+}
 
 impl Clock {
     /// The shard publishes at least at every [beat](crate::beat::BEAT). Without news, readers take the node for frozen.
     pub fn publish(&self, time: Time, basis: Basis) {
-        *self.0.lock() = Some((time, basis));
+        let mut published = self.0.lock();
+        published.latest = Some((time, basis));
+        if basis >= Basis::Hub {
+            published.confirmed = Some(time);
+        }
     }
 
     pub fn time(&self) -> Time {
-        let published = *self.0.lock();
+        let published = self.0.lock().latest;
         let Now { mono_ms, wall_ms } = now();
         let before_start = || Time { mono_ms, date: Date::new(wall_ms, true), ..Time::default() };
         published.map_or_else(before_start, |(time, _)| time.at(mono_ms))
@@ -59,7 +70,13 @@ impl Clock {
 
     /// The reason to believe the date.
     pub fn basis(&self) -> Basis {
-        self.0.lock().map_or(Basis::None, |(_, basis)| basis)
+        self.0.lock().latest.map_or(Basis::None, |(_, basis)| basis)
+    }
+
+    /// The present date by the last confirmation in this process, whatever has happened to the wall clock since.
+    pub fn confirmed_ms(&self) -> Option<u64> {
+        let confirmed = self.0.lock().confirmed?;
+        Some(confirmed.at(now().mono_ms).date.unix_ms())
     }
 }
 
@@ -159,16 +176,16 @@ pub fn now_us() -> u64 {
     START.get_or_init(Instant::now).elapsed().as_micros() as u64
 }
 
-/// The time for checking certificates: the later of the system's clock and the newest time in the store. A machine
+/// The time for checking certificates: the later of the system's clock and the newest time that the node knows. A machine
 /// without a clock chip starts in 1970, when no certificate is valid yet. Clones share the time.
 #[derive(Debug, Clone, Default)]
 pub struct CertificateClock {
-    /// The store's newest time minus the monotonic clock at that moment.
+    /// The newest known time minus the monotonic clock at that moment.
     known_less_mono_ms: Arc<AtomicU64>,
 }
 
 impl CertificateClock {
-    /// Sets the newest time in the store.
+    /// Sets the newest known time.
     pub fn set_floor(&self, known_ms: u64) {
         let less_mono_ms = known_ms.saturating_sub(now().mono_ms);
         self.known_less_mono_ms.store(less_mono_ms, Ordering::Relaxed);
@@ -196,6 +213,18 @@ mod tests {
         let id = "6f1c2a4e-93b1-4d0a-8000-00000000002a\n";
         assert_eq!(parse_boot(id, "24456.50 5283.31\n"), Some(((1 << 63) + 42, 24_456_500)));
         assert_eq!((parse_boot(id, ""), parse_boot("", "1.00 1.00")), (None, None));
+    }
+
+    #[test]
+    fn a_confirmed_date_outlasts_a_step_of_the_wall_clock() {
+        let clock = Clock::default();
+        let mono_ms = now().mono_ms;
+        let at = |date_ms| Time { mono_ms, date: Date::new(date_ms, false), ..Time::default() };
+        clock.publish(at(9_000_000), Basis::Own);
+        assert_eq!(clock.confirmed_ms(), None);
+        clock.publish(at(5_000_000), Basis::Hub);
+        clock.publish(at(1_000), Basis::None);
+        assert!((5_000_000..5_060_000).contains(&clock.confirmed_ms().unwrap()));
     }
 
     #[test]

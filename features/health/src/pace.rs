@@ -4,6 +4,10 @@ use crate::Ms;
 
 const GAPS: usize = 16;
 
+/// A pace that is being learned is stored after so many gaps. Lower: more rows for each new device; higher: a node with frequent
+/// power cuts never learns a limit.
+const STORED_EVERY_GAPS: u8 = 4;
+
 /// Gaps below this length count as alike. The node notes at most about one message a second, which blurs shorter gaps.
 const BLUR_MS: Ms = 2_000;
 
@@ -26,7 +30,7 @@ pub(crate) struct Beat {
 }
 
 impl Pace {
-    /// `true`: this gap was the last one that was needed to judge the pace.
+    /// `true`: the pace is to be stored, because it is learned now or has come a step nearer.
     pub fn add(&mut self, gap_ms: Ms) -> bool {
         self.add_packed(pack(gap_ms))
     }
@@ -79,7 +83,7 @@ impl Pace {
         self.next = (self.next + 1) % GAPS as u8;
         let was_learned = self.is_learned();
         self.len += u8::from(!was_learned);
-        !was_learned && self.is_learned()
+        !was_learned && self.len.is_multiple_of(STORED_EVERY_GAPS)
     }
 }
 

@@ -279,7 +279,7 @@ impl Health {
         self.wake_by(id, if was_held { at } else { at + floor_ms });
     }
 
-    /// A pace has enough gaps to be judged.
+    /// A pace has enough gaps to be judged, or enough new ones to be stored.
     pub(crate) fn note_learned(&mut self, id: Id) {
         self.touch(id);
         self.mark_dirty(id);

@@ -53,9 +53,12 @@ pub struct Checks {
     pub(crate) reports_of_older_peers: BTreeMap<String, Option<u64>>,
 }
 
-/// The newest time in the store, or 0 when the wall clock may be right. A start with a fast clock must not invalidate
-/// all certificates.
+/// The confirmed date. Without one it is the newest time in the store, or 0 when the wall clock may be right. A start with a fast
+/// clock must not invalidate all certificates.
 pub(crate) async fn known_ms(data_thread: &DataThreadHandle, shadows: &ShadowHandle) -> u64 {
+    if let Some(confirmed_ms) = data_thread.clock().confirmed_ms() {
+        return confirmed_ms;
+    }
     if data_thread.with(|shard, _| shard.is_wall_clock_right()).await.unwrap_or(false) {
         return 0;
     }

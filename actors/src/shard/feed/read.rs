@@ -96,7 +96,8 @@ impl Shard {
         for entry in &mut entries {
             let seq = entry.seq;
             let date = |wall_ms| self.clocks.date_in_feed(seq, wall_ms);
-            entry.stamp = self.clocks.stamp_in_feed(seq, entry.arrived_ms.unwrap_or(entry.wall_ms));
+            let arrived_ms = entry.arrived_ms.unwrap_or(entry.wall_ms);
+            entry.stamp = entry.observed.and_then(|_| self.clocks.stamp_in_feed(seq, arrived_ms));
             entry.arrived_ms = entry.arrived_ms.map(|wall_ms| date(wall_ms).unix_ms());
             if let Some(stated) = StatedTime::of(&entry.message) {
                 entry.is_time_uncertain = stated.is_uncertain;

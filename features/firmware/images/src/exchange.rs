@@ -99,7 +99,7 @@ impl Images {
         }
     }
 
-    pub(crate) async fn fetch(&self, wall_ms: fn() -> u64) {
+    pub(crate) async fn fetch(&self, wall_ms: impl Fn() -> u64) {
         let mut changed = self.watch();
         loop {
             changed.mark_unchanged();

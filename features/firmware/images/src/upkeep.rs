@@ -52,7 +52,7 @@ impl Images {
     }
 
     /// Fetches missing files and checks stored ones. Never returns.
-    pub async fn run(&self, wall_ms: fn() -> u64) {
+    pub async fn run(&self, wall_ms: impl Fn() -> u64) {
         tokio::join!(self.fetch(wall_ms), self.inspect());
     }
 

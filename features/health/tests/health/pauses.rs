@@ -47,6 +47,19 @@ fn a_silence_goes_on_after_a_crash_a_stop_and_a_freeze() {
 }
 
 #[test]
+fn a_limit_is_learned_although_no_life_of_the_node_is_long_enough() {
+    let mut node = Node::new("hall");
+    for _ in 0..3 {
+        node.connect("mote");
+        node.send_every(&["mote"], 10, 11);
+        node.crash(20);
+    }
+    node.connect("mote");
+    node.send("mote");
+    assert_eq!(node.events_in(200), ["mote down silent"]);
+}
+
+#[test]
 fn short_freezes_do_not_hide_a_dead_device() {
     let mut node = sleeper(120, 1);
     let mut events = Vec::new();

@@ -72,7 +72,7 @@ fn daily_restarts_do_not_hide_a_device_with_a_longer_limit() {
         events.push(node.events_in(900).contains(&"door down silent".to_owned()));
         node.restart(60);
     }
-    assert_eq!(events, [false, false, false, true]);
+    assert_eq!(events, [false, false, true, false]);
 }
 
 #[test]

@@ -53,7 +53,8 @@ pub(crate) struct Congestion {
 
 #[derive(Debug)]
 pub struct Input {
-    pub(crate) time: Time,
+    /// The time of the round.
+    pub time: Time,
     /// The start of the shard.
     pub(crate) started: Stamp,
     pub(crate) me: NodeId,

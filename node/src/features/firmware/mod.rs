@@ -36,7 +36,6 @@ use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
 use crate::system::blocking::spawn_blocking;
-use crate::system::clock;
 
 /// The guard also admits a request without credentials here, if the file is public or the URL has its ticket.
 const FIRMWARE_FILES: &str = "/firmware/{sha256}/{name}";
@@ -116,7 +115,7 @@ impl Feature for FirmwareFeature {
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
-        self.releases.images.observe(meter, wall_ms());
+        self.releases.images.observe(meter, self.releases.date_ms());
         Box::pin(ready(()))
     }
 
@@ -132,7 +131,7 @@ impl Feature for FirmwareFeature {
             error: listed.reason.filter(|_| listed.state == "untrusted"),
             ..SiteItem::default()
         };
-        let releases = self.releases.images.inventory(wall_ms()).releases;
+        let releases = self.releases.images.inventory(self.releases.date_ms()).releases;
         Box::pin(ready(releases.into_iter().map(item).collect()))
     }
 
@@ -146,8 +145,12 @@ impl Feature for FirmwareFeature {
 }
 
 impl Releases {
+    fn date_ms(&self) -> u64 {
+        self.data_thread.clock().date_ms()
+    }
+
     async fn run(self: Arc<Self>) {
-        tokio::join!(self.follow(), self.images.run(wall_ms), self.measure_mqtt());
+        tokio::join!(self.follow(), self.images.run(|| self.date_ms()), self.measure_mqtt());
     }
 
     async fn follow(self: &Arc<Self>) {
@@ -222,8 +225,4 @@ impl Releases {
         *self.load_failure.lock() =
             failure.map(|why| format!("cannot use the folder `firmware` in node.data_dir: {why}"));
     }
-}
-
-fn wall_ms() -> u64 {
-    clock::now().wall_ms
 }

@@ -17,7 +17,7 @@ use outpost_release::{Digest, File};
 use outpost_rollouts::Rollouts;
 use outpost_sites::Kind;
 
-use super::{Releases, wall_ms};
+use super::Releases;
 use crate::http::AuditDetail;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed};
 use crate::http::typed::{self, answer, answer_with};
@@ -80,7 +80,7 @@ async fn download(
 
 async fn list(releases: Data<Releases>) -> HttpResponse {
     let images = &releases.images;
-    let inventory = images.inventory(wall_ms());
+    let inventory = images.inventory(releases.date_ms());
     let catalog = images.catalog();
     answer::<ListReleases>(&ReleaseList {
         releases: inventory.releases.into_iter().map(|listed| shown(&releases, listed)).collect(),
@@ -136,10 +136,10 @@ async fn add(
         .as_ref()
         .map_err(|why| ApiError::unavailable(format!("firmware.keys_file: {why}")))?;
     let _changing = releases.changing.lock().await;
-    let announced = releases.images.announce(text.as_bytes(), wall_ms()).await;
+    let announced = releases.images.announce(text.as_bytes(), releases.date_ms()).await;
     let (id, missing) = announced.map_err(|why| refusal(&releases, &why))?;
     let (status, outcome) = if missing.is_empty() {
-        write(&releases, releases.images.addition(text.as_bytes(), wall_ms())).await?;
+        write(&releases, releases.images.addition(text.as_bytes(), releases.date_ms())).await?;
         (201, "added")
     } else {
         (202, "announced")

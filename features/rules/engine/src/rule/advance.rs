@@ -6,6 +6,7 @@ use outpost_actors::shard::FeedEntry;
 use outpost_model::{Date, Time};
 use outpost_rule_sql::{Event, Step};
 
+use super::timers::Tick;
 use super::turn::{Cause, Turn};
 use crate::rows;
 
@@ -64,20 +65,21 @@ impl Turn<'_, '_> {
 
     fn fire_ticks(&mut self, date: Date) -> bool {
         for (index, (topic, _)) in self.program.timers.iter().enumerate() {
-            let Some(tick_ms) = self.rule.timers.poll(index, topic, date.unix_ms()) else {
+            let Some(Tick { at_ms, due_ms }) = self.rule.timers.poll(index, topic, date.unix_ms())
+            else {
                 continue;
             };
-            if !self.close_windows(tick_ms) || self.is_over() {
+            if !self.close_windows(due_ms) || self.is_over() {
                 return false;
             }
-            let row = self.rule.timers.fire(index, topic, tick_ms);
+            let row = self.rule.timers.fire(index, topic, at_ms);
             let is_time_uncertain = date.is_uncertain();
             let mark = if is_time_uncertain { r#","time_uncertain":true"# } else { "" };
-            let payload = format!(r#"{{"timestamp":{tick_ms}{mark}}}"#);
+            let payload = format!(r#"{{"timestamp":{at_ms}{mark}}}"#);
             let event = Event {
                 topic,
                 payload: payload.as_bytes(),
-                wall_ms: tick_ms,
+                wall_ms: due_ms,
                 is_time_uncertain,
                 ..Event::default()
             };

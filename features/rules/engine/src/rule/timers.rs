@@ -28,7 +28,17 @@ pub(super) struct Timers {
 struct Timer {
     period_ms: u64,
     began_ms: u64,
+    /// The date just after the last step.
+    stepped_ms: u64,
     next_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Tick {
+    /// The multiple of the period.
+    pub at_ms: u64,
+    /// A skipped tick is due at the step. Its commands would otherwise have expired before they were sent.
+    pub due_ms: u64,
 }
 
 impl Timers {
@@ -57,7 +67,12 @@ impl Timers {
                 self.fired_ms.insert(topic.to_string(), stored_ms.min(started_ms));
             }
             let next_ms = (now_ms / period_ms + 1) * period_ms;
-            self.running.push(Timer { period_ms: *period_ms, began_ms: now_ms, next_ms });
+            self.running.push(Timer {
+                period_ms: *period_ms,
+                began_ms: now_ms,
+                stepped_ms: 0,
+                next_ms,
+            });
         }
         self.fired_ms.retain(|topic, _| timers.iter().any(|(own, _)| **own == **topic));
     }
@@ -66,6 +81,7 @@ impl Timers {
     pub fn follow(&mut self, step: Step) {
         for timer in &mut self.running {
             timer.began_ms = timer.began_ms.saturating_add_signed(step.by_ms);
+            timer.stepped_ms = step.after_ms();
             timer.next_ms = step.after_ms() / timer.period_ms * timer.period_ms;
         }
         self.fired_ms.values_mut().for_each(|ms| *ms = step.moved_ms(*ms));
@@ -76,12 +92,12 @@ impl Timers {
     }
 
     /// The tick of a timer that is to fire at this date. Missed ticks are not made up.
-    pub fn poll(&mut self, index: usize, topic: &str, date_ms: u64) -> Option<u64> {
+    pub fn poll(&mut self, index: usize, topic: &str, date_ms: u64) -> Option<Tick> {
         let timer = self.running.get_mut(index).filter(|timer| timer.next_ms <= date_ms)?;
         let tick_ms = date_ms / timer.period_ms * timer.period_ms;
         let is_rested = |fired_ms: &u64| tick_ms >= fired_ms + timer.period_ms / 2;
         if tick_ms > timer.began_ms && self.fired_ms.get(topic).is_none_or(is_rested) {
-            return Some(tick_ms);
+            return Some(Tick { at_ms: tick_ms, due_ms: tick_ms.max(timer.stepped_ms) });
         }
         timer.next_ms = tick_ms + timer.period_ms;
         None
@@ -187,9 +203,10 @@ mod tests {
         }
 
         fn look(&mut self) {
-            if let Some(tick_ms) = self.timers.poll(0, DAILY, self.date_ms) {
-                self.rows.extend(self.timers.fire(0, DAILY, tick_ms));
-                self.ticks.push(tick_ms / HOUR_MS);
+            if let Some(Tick { at_ms, due_ms }) = self.timers.poll(0, DAILY, self.date_ms) {
+                assert_eq!(due_ms, self.date_ms, "a tick is new when it fires");
+                self.rows.extend(self.timers.fire(0, DAILY, at_ms));
+                self.ticks.push(at_ms / HOUR_MS);
             }
         }
     }

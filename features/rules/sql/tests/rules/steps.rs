@@ -122,14 +122,14 @@ fn a_fine_correction_splits_no_window() {
 
 #[test]
 fn a_window_inherits_the_mark_of_any_message() {
-    let sql = "SELECT VALUE time_uncertain() FROM 't' GROUP BY TUMBLINGWINDOW(mi, 10)";
+    let sql = "SELECT VALUE count(*) FROM 't' GROUP BY TUMBLINGWINDOW(mi, 10)";
     let mut node = Node::new(sql);
     let wall_ms = node.time.date.unix_ms();
     node.rule.step(&Event { wall_ms, is_time_uncertain: true, ..message("") });
     node.send_after(1);
     node.send_after(600);
     node.pass(600);
-    assert_eq!(node.closed, ["true uncertain", "false"]);
+    assert_eq!(node.closed, ["2 uncertain", "1"]);
 }
 
 #[test]

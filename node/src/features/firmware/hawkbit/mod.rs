@@ -19,6 +19,7 @@ use crate::feature::{Configured, Context, DeviceLogin, Feature, Shown};
 use crate::http::policy::Policy;
 use crate::http::{BoxFuture, TokenFile, authorization};
 use crate::reload::LiveConfig;
+use crate::system::clock::Clock;
 
 const GATEWAY_TOKEN_KEY: &str = "hawkbit.gateway_token_file";
 
@@ -29,6 +30,7 @@ pub struct HawkbitFeature(Arc<Server>);
 struct Server {
     api: hawkbit::Hawkbit,
     live: LiveConfig,
+    clock: Clock,
     gateway_token: Mutex<TokenFile>,
 }
 
@@ -45,7 +47,12 @@ impl Configured for HawkbitFeature {
 impl HawkbitFeature {
     pub(crate) fn new(node: &Context<'_>, rollouts: &Rollouts, images: &Images) -> Self {
         let api = hawkbit::Hawkbit::new(rollouts.clone(), images.clone());
-        Self(Arc::new(Server { api, live: node.live.clone(), gateway_token: Mutex::default() }))
+        Self(Arc::new(Server {
+            api,
+            live: node.live.clone(),
+            clock: node.data_thread.clock().clone(),
+            gateway_token: Mutex::default(),
+        }))
     }
 }
 

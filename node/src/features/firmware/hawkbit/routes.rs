@@ -16,7 +16,6 @@ use super::Server;
 use crate::config::Config;
 use crate::http::TopicRules;
 use crate::http::error::{ApiError, method_not_allowed, within};
-use crate::system::clock;
 
 /// The body of a hawkBit feedback or `configData`. A larger one gets 413 (`outpost_http_requests_total`). Lower: the
 /// 48 log lines of SWUpdate do not fit.
@@ -74,7 +73,7 @@ async fn poll(call: Call) -> Answer {
     let links = call.links()?;
     let poll_s = call.config.hawkbit.poll_s;
     Ok(Call::json(
-        &call.server.api.poll(&call.path.id, &links, poll_s, clock::now().wall_ms).await?,
+        &call.server.api.poll(&call.path.id, &links, poll_s, call.server.clock.date_ms()).await?,
     ))
 }
 

@@ -20,7 +20,6 @@ use crate::config::{BridgeDirection, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::mqtt::data_thread::{Command, DataThreadHandle, Request};
-use crate::system::clock;
 
 const NAME: &str = "jobs";
 
@@ -113,7 +112,7 @@ impl Bus for DataThreadHandle {
     }
 
     fn wall_ms(&self) -> u64 {
-        clock::now().wall_ms
+        self.clock().date_ms()
     }
 
     fn answer(

@@ -21,7 +21,7 @@ use crate::leaves::Leaves;
 use crate::registry::{REGISTRY_BYTES_MAX, Registry};
 use crate::reload::LiveConfig;
 use crate::shadow::{ShadowCommand, ShadowHandle};
-use crate::system::clock::{self, CertificateClock};
+use crate::system::clock::{self, Clock};
 use crate::things::Things;
 
 struct NodeHost {
@@ -33,7 +33,7 @@ struct NodeHost {
     shadows: ShadowHandle,
     things: Things,
     audit: Audit,
-    clock: CertificateClock,
+    clock: Clock,
 }
 
 /// The rollouts of a node, which all update protocols share.
@@ -47,14 +47,14 @@ pub(crate) fn open(node: &Context<'_>, images: &Images) -> Rollouts {
         shadows: node.shadows.clone(),
         things: node.things.clone(),
         audit: node.audit.clone(),
-        clock: node.clock.clone(),
+        clock: node.data_thread.clock().clone(),
     };
     Rollouts::new(&node.config.node.name, images.clone(), Arc::new(host))
 }
 
 impl Host for NodeHost {
     fn now(&self) -> Now {
-        Now { wall_ms: self.clock.now_ms(), ..clock::now() }
+        Now { wall_ms: self.clock.date_ms(), ..clock::now() }
     }
 
     fn devices_max(&self) -> usize {

@@ -163,19 +163,24 @@ impl Session<'_> {
             self.acknowledge(&publish);
             self.age_ms = age::earlier_ms(publish.properties.as_deref());
             let message = Message { topic: publish.topic.to_string(), payload: publish.payload };
-            self.exporter.handle_message(&message, publish.retain, clock::now().wall_ms);
+            self.exporter.handle_message(
+                &message,
+                publish.retain,
+                self.export.broker.clock().date_ms(),
+            );
         }
         Ok(())
     }
 
     fn take_devices(&mut self) {
         self.events = Some(self.export.hardware.events());
-        self.exporter.handle_devices(self.export.hardware.devices(), clock::now().wall_ms);
+        self.exporter
+            .handle_devices(self.export.hardware.devices(), self.export.broker.clock().date_ms());
     }
 
     fn handle_event(&mut self, event: Result<Event, RecvError>) {
         match event {
-            Ok(event) => self.exporter.handle_event(event, clock::now().wall_ms),
+            Ok(event) => self.exporter.handle_event(event, self.export.broker.clock().date_ms()),
             Err(RecvError::Closed) => self.is_over = true,
             Err(RecvError::Lagged(count)) => {
                 let skipped = self.events.as_ref().map_or(0, broadcast::Receiver::len);
