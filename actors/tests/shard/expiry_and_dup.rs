@@ -247,6 +247,30 @@ fn expiring_retained_messages_wait_until_the_time_is_known() {
 }
 
 #[test]
+fn a_setting_of_the_clock_after_a_boot_in_1970_keeps_the_age_of_each_retained_message() {
+    let (mut world, _, sender) = two(v5("r"));
+    let retained = |topic, expiry_s, id| Publish {
+        retain: true,
+        expiry_s: Some(expiry_s),
+        ..publish(topic, topic, 1, id)
+    };
+    world.publish(sender, retained("k/short", 60, 1));
+    world.publish(sender, retained("k/long", 7_200, 2));
+    world.sync();
+    let then_ms = world.now().wall_ms;
+    world.set_clock(5_000);
+    world.crash(0);
+    let sender = world.connect(v5("s"));
+    world.publish(sender, retained("k/new", 60, 3));
+    world.sync();
+    world.set_clock(then_ms + 3_600_000);
+    world.pass(1_000);
+    let late = world.connect(v5("late"));
+    world.subscribe(late, "k/#", 1);
+    assert_eq!(world.drain(late), ["k/long", "k/new"]);
+}
+
+#[test]
 fn a_qos_2_delivery_behind_many_acknowledged_ones_is_repeated_with_dup() {
     let (mut world, receiver, sender) = two(v5("r"));
     world.cut(receiver);

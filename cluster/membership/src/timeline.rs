@@ -108,6 +108,12 @@ impl Timeline {
                 self.spans[place].basis = self.spans[place].basis.min(Basis::Inferred);
             }
         }
+        if !is_start && self.contradicts_own_clock(&new) {
+            new.basis = Basis::None;
+            for place in self.places_of_boot() {
+                self.spans[place].basis = Basis::None;
+            }
+        }
         self.correct_by(&new);
         let goes_on = |last: &Span| {
             (last.wall_shift_ms, last.error_ms, last.basis)
@@ -200,6 +206,16 @@ impl Timeline {
         let is_first = spans.iter().all(|span| span.has_clock_of(at_boot));
         let is_forward = new.shown_boot_ms() > at_boot.shown_boot_ms();
         (is_first && is_forward) || spans.iter().any(|span| span.has_clock_of(new))
+    }
+
+    /// Whether a node's own clock is set back to a time that it has not kept in this boot. One of the two times is wrong, and
+    /// nothing shows which.
+    fn contradicts_own_clock(&self, new: &Span) -> bool {
+        let spans: Vec<_> = self.places_of_boot().into_iter().map(|at| self.spans[at]).collect();
+        new.basis == Basis::Own
+            && self.present().is_known()
+            && new.shown_boot_ms() < self.present().shown_boot_ms()
+            && spans.iter().all(|span| span.basis <= Basis::Own && !span.has_clock_of(new))
     }
 
     /// Gives the weaker spans of this boot the time of a new span.

@@ -56,9 +56,9 @@ impl Shard {
         let topics: Vec<Arc<str>> =
             self.retained.expiring.iter().map(|(_, topic)| Arc::clone(topic)).collect();
         for topic in topics {
-            let Some(message) = self.retained.get(&topic).filter(|m| set.is_since(m)) else {
-                continue;
-            };
+            // After a boot with a clock that is behind, the times of older messages lie after the start too.
+            let is_since = |m: &&Message| set.is_since(m) && !self.clocks.is_of_earlier_process(m);
+            let Some(message) = self.retained.get(&topic).filter(is_since) else { continue };
             let accepted_wall_ms = message.accepted_wall_ms.saturating_add_signed(set.by_ms);
             let kept = Kept(Arc::new(Message { accepted_wall_ms, ..message.clone() }));
             let stamp = self.own_stamp();

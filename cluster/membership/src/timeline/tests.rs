@@ -198,7 +198,8 @@ fn a_lone_node_takes_the_first_setting_forward_and_a_return_for_corrections() {
     assert_eq!(errors_h(&[0, 5]), [0, 0, 5], "a second setting moves nothing");
     assert_eq!(errors_h(&[0, 5, 0]), [0; 4]);
     assert_eq!(errors_h(&[0, -9, 0]), [0; 4]);
-    assert_eq!(errors_h(&[-9]), [-3, -9], "nor does a setting back");
+    assert_eq!(errors_h(&[-9]), [] as [i64; 0], "a setting back leaves both times uncertain");
+    assert_eq!(errors_h(&[-9, 0]), [0; 3]);
 }
 
 struct Reading {

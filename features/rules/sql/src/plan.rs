@@ -154,7 +154,7 @@ impl Plan {
         }
     }
 
-    /// Ends the held values whose changes the rule may have missed.
+    /// Ends the held values and the waits of `debounce` whose changes the rule may have missed.
     pub fn end_holds(&self, state: &mut State, absence: Absence) {
         if let Some(program) = &self.program {
             program.end_holds(state, absence);

@@ -138,6 +138,12 @@ impl Times {
 }
 
 impl Clocks {
+    /// Whether this node has accepted a message before its start.
+    pub(crate) fn is_of_earlier_process(&self, message: &Message) -> bool {
+        message.id.node == self.times.node
+            && !self.times.dated(message).is_some_and(|dated| dated.is_of_this_process)
+    }
+
     /// How often a time was marked as uncertain: for the hub, for a feed or for the history, or by a leaf of this node.
     pub(crate) fn uncertain_times(&self) -> u64 {
         self.times.uncertain.get()

@@ -25,6 +25,7 @@ pub(super) struct Timers {
 }
 
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_field_names, reason = "each name has its unit")]
 struct Timer {
     period_ms: u64,
     began_ms: u64,

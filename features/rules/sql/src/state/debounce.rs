@@ -6,7 +6,10 @@ use minicbor::{Decode, Encode};
 use outpost_model::node_time::{Observed, Stamp, whole_ms};
 use outpost_model::{MessageId, NodeId, Time};
 
-use super::row::Kept;
+use super::planning::Program;
+use super::row::{Kept, Key, Memories, Row};
+use super::series::Series;
+use super::table::State;
 use crate::Value;
 
 /// The place of an event on the clocks that measure durations.
@@ -96,6 +99,25 @@ impl Wait {
         ];
         let kept = |number: u64| Value::Int(number.cast_signed().into());
         numbers.map(|number| Kept(number.map_or(Value::Undefined, kept))).into()
+    }
+}
+
+impl Program {
+    /// Each wait begins anew, because the rule misses the messages that could end it.
+    pub(super) fn end_waits(&self, state: &mut State) {
+        let of_windows = self.grouping.iter().flat_map(|grouping| &grouping.series);
+        let calls = self.series.iter().chain(of_windows);
+        let waits = calls.filter(|call| matches!(call.function, Series::Debounce { .. }));
+        let slots: Vec<_> = waits.map(|call| call.slot).collect();
+        for key in state.keys(Key::series()) {
+            let read = |row| minicbor::decode::<Memories>(row).ok();
+            let Some(mut memories) = state.get(key).and_then(read) else { continue };
+            let count = memories.len();
+            memories.retain(|slot, _| !slots.contains(slot));
+            if memories.len() < count {
+                state.write(vec![(key, (!memories.is_empty()).then(|| Row::new(&memories, None)))]);
+            }
+        }
     }
 }
 

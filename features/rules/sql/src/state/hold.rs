@@ -218,6 +218,9 @@ impl Program {
             self.end_hold(state, *key, newest_ms[&hold.source]);
             state.write(vec![(*key, None)]);
         }
+        if absence == Absence::Stop {
+            self.end_waits(state);
+        }
     }
 
     /// A value that is newer than the end stays.

@@ -40,6 +40,10 @@ impl Key {
         Self::of(Self::HOLD, &[root.into()]).with_prefix(8)
     }
 
+    pub fn series() -> RangeInclusive<Self> {
+        Self([Self::SERIES; 16]).with_prefix(1)
+    }
+
     pub fn holds() -> RangeInclusive<Self> {
         Self([Self::HOLD; 16]).with_prefix(1)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outpost_model::node_time::{Observed, Stamp};
 use outpost_model::{Date, MessageId, NodeId, Time};
-use outpost_rule_sql::{Event, Held, Moment, Step, Wired};
+use outpost_rule_sql::{Absence, Event, Held, Moment, Step, Wired};
 
 use crate::support::{Running, message, outcome};
 
@@ -23,6 +23,15 @@ fn a_hold_time_counts_no_step_of_the_date() {
         node.step(by_s);
         assert_eq!([node.send_after(599), node.send_after(1)], ["false", "true"], "{by_s}");
     }
+}
+
+#[test]
+fn a_hold_time_begins_anew_after_the_rule_was_off() {
+    let mut node = Node::new(DEBOUNCE);
+    node.send_after(1);
+    node.rule.plan.end_holds(&mut node.rule.state, Absence::Stop);
+    let results = [700, 599, 1].map(|seconds| node.send_after(seconds));
+    assert_eq!(results, ["false", "false", "true"]);
 }
 
 #[test]
