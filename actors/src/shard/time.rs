@@ -113,7 +113,8 @@ impl Shard {
             set.by_ms / 1_000
         );
         self.events.log(LogLevel::Info, text);
-        self.clocks.begin_span(self.message_ids.upcoming(), self.now);
+        let is_alone = self.peers.ids().next().is_none();
+        self.clocks.begin_span(self.message_ids.upcoming(), is_alone, self.now);
         self.clocks.keep_ages(true, &mut self.journal, self.now);
         for id in self.peers.ids() {
             offer_wall_clock(id, &self.peers, &mut self.journal, self.now, &self.clocks);

@@ -108,12 +108,6 @@ impl Timeline {
                 self.spans[place].basis = self.spans[place].basis.min(Basis::Inferred);
             }
         }
-        if !is_start && self.contradicts_own_clock(&new) {
-            new.basis = Basis::None;
-            for place in self.places_of_boot() {
-                self.spans[place].basis = Basis::None;
-            }
-        }
         self.correct_by(&new);
         let goes_on = |last: &Span| {
             (last.wall_shift_ms, last.error_ms, last.basis)
@@ -126,6 +120,17 @@ impl Timeline {
             self.merge_two();
         }
         self.place_uncertain();
+    }
+
+    /// The own clock of a lone node was set. A hub takes [`Timeline::observe`], because its doubt would mark the times of all sites.
+    pub fn observe_alone(&mut self, at: Moment) {
+        if !self.contradicts_own_clock(&Span::at(at, self.boot, Basis::Own)) {
+            return self.observe(at, Basis::Own);
+        }
+        for place in self.places_of_boot() {
+            self.spans[place].basis = Basis::None;
+        }
+        self.observe(at, Basis::None);
     }
 
     /// The present span lasts at least until this stamp.
@@ -212,8 +217,7 @@ impl Timeline {
     /// nothing shows which.
     fn contradicts_own_clock(&self, new: &Span) -> bool {
         let spans: Vec<_> = self.places_of_boot().into_iter().map(|at| self.spans[at]).collect();
-        new.basis == Basis::Own
-            && self.present().is_known()
+        self.present().is_known()
             && new.shown_boot_ms() < self.present().shown_boot_ms()
             && spans.iter().all(|span| span.basis <= Basis::Own && !span.has_clock_of(new))
     }

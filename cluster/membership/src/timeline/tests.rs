@@ -189,7 +189,7 @@ fn a_lone_node_takes_the_first_setting_forward_and_a_return_for_corrections() {
         for error_h in settings_h {
             gateway.pass(HOUR_MS);
             gateway.wall_ms = gateway.true_ms.saturating_add_signed(error_h * signed(HOUR_MS));
-            gateway.timeline.observe(gateway.moment(), Basis::Own);
+            gateway.timeline.observe_alone(gateway.moment());
             gateway.read();
         }
         gateway.errors().into_iter().flatten().map(|ms| ms / signed(HOUR_MS)).collect::<Vec<_>>()

@@ -329,14 +329,18 @@ impl Clocks {
     }
 
     /// The wall clock was set. The caller stores the spans.
-    pub(crate) fn begin_span(&mut self, next_seq: u64, now: Now) {
+    pub(crate) fn begin_span(&mut self, next_seq: u64, is_alone: bool, now: Now) {
         let at = self.moment(next_seq, now);
         let basis = match self.times.has_better_clock() {
             true if self.is_wall_clock_right() => Basis::Inferred,
             false if at.wall_ms.cast_signed() >= DATED_MS => Basis::Own,
             _ => Basis::None,
         };
-        self.times.timeline.observe(at, basis);
+        if is_alone && basis == Basis::Own {
+            self.times.timeline.observe_alone(at);
+        } else {
+            self.times.timeline.observe(at, basis);
+        }
     }
 
     /// At start, after the clock for ages. `end` is the row of [`END_KEY`].
