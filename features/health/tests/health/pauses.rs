@@ -56,7 +56,7 @@ fn a_limit_is_learned_although_no_life_of_the_node_is_long_enough() {
     }
     node.connect("mote");
     node.send("mote");
-    assert_eq!(node.events_in(200), ["mote down silent"]);
+    assert_eq!(node.events_in(200), ["mote degraded silent"]);
 }
 
 #[test]
