@@ -103,7 +103,7 @@ impl Wait {
 }
 
 impl Program {
-    /// Each wait begins anew, because the rule misses the messages that could end it.
+    /// Each wait starts from zero, because the rule misses the messages that could end it.
     pub(super) fn end_waits(&self, state: &mut State) {
         let of_windows = self.grouping.iter().flat_map(|grouping| &grouping.series);
         let calls = self.series.iter().chain(of_windows);

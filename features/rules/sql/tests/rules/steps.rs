@@ -26,7 +26,7 @@ fn a_hold_time_counts_no_step_of_the_date() {
 }
 
 #[test]
-fn a_hold_time_begins_anew_after_the_rule_was_off() {
+fn a_hold_time_starts_from_zero_after_the_rule_was_off() {
     let mut node = Node::new(DEBOUNCE);
     node.send_after(1);
     node.rule.plan.end_holds(&mut node.rule.state, Absence::Stop);
