@@ -1,5 +1,7 @@
 //! What the far ends have seen in one run. The judge knows nothing else about the nodes.
 
+use std::fmt::{self, Display, Formatter};
+
 use serde_json::Value;
 
 use crate::time::Ms;
@@ -49,12 +51,19 @@ pub struct Signal {
 #[derive(Debug, Clone)]
 pub struct Problem {
     pub at: Ms,
-    /// Its part and its cause.
-    pub text: String,
+    /// The place, such as `sink archive` or the name of a device.
+    pub part: String,
+    pub cause: String,
 }
 
 /// The time between two questions for the problems of a node.
 pub const STATUS_EVERY: Ms = 20_000;
+
+/// The start of the cause for a device whose alarm waits after a gap. No field of the API tells this problem from
+/// the device's own state.
+const OVERDUE: &str = "has not been heard since this node was down or frozen";
+/// The words before the name in the part of a rule or a sink.
+const KINDS_OF_PARTS: [&str; 3] = ["rule ", "results of rule ", "sink "];
 
 impl Row {
     /// A number in the payload.
@@ -70,13 +79,50 @@ impl Row {
 }
 
 impl Problem {
-    /// Whether it shows a device as down or degraded. That says nothing about an alarm that has not come.
-    pub fn is_state_of_device(&self) -> bool {
-        self.text.contains("down (") || self.text.contains("degraded (")
+    /// Whether it is a reason for a late alarm or stop that depends on this device, rule or sink.
+    ///
+    /// Only known problems count, so a new wording makes the judge stricter. A device's own state is no reason, or a
+    /// lost alarm would excuse itself.
+    pub fn explains_wait_for(&self, name: &str) -> bool {
+        match self.part.strip_suffix(name) {
+            Some("") => self.cause.starts_with(OVERDUE),
+            Some(kind) => KINDS_OF_PARTS.contains(&kind),
+            None => false,
+        }
     }
 
     pub fn names(&self, name: &str) -> bool {
-        let mut words = self.text.split(|it: char| !it.is_alphanumeric() && it != '-');
-        words.any(|word| word == name)
+        let is_separator = |it: char| !it.is_alphanumeric() && it != '-';
+        self.part.split(is_separator).chain(self.cause.split(is_separator)).any(|word| word == name)
+    }
+}
+
+impl Display for Problem {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        write!(out, "{}: {}", self.part, self.cause)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_known_problem_explains_a_wait() {
+        check("door", "door", &format!("{OVERDUE}; its alarm waits"), true);
+        check("archive", "sink archive", "refuses connections", true);
+        check("dry-run", "results of rule dry-run", "9 of 16 have failed", true);
+        check("door", "door", "down (silent). Is silent", false);
+        check("door", "door", "is down, because it is silent", false);
+        check("door", "door", "is overdue, in new words", false);
+        check("door", "back-door", OVERDUE, false);
+        check("door", "site hall", "failing; door is down", false);
+        check("door", "sink archive", "has rejected a row of door", false);
+    }
+
+    #[track_caller]
+    fn check(name: &str, part: &str, cause: &str, explains: bool) {
+        let problem = Problem { at: 0, part: part.to_owned(), cause: cause.to_owned() };
+        assert_eq!(problem.explains_wait_for(name), explains, "{problem}");
     }
 }

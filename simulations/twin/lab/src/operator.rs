@@ -120,8 +120,8 @@ impl Lab<'_> {
             let answer = answer.unwrap_or_default();
             let listed = answer["problems"].as_array().into_iter().flatten();
             for problem in listed.filter(|problem| problem["level"] != "notice") {
-                let text = format!("{}: {}", problem["part"], problem["cause"]);
-                self.record.problems.push(Problem { at, text });
+                let text = |key: &str| problem[key].as_str().unwrap_or_default().to_owned();
+                self.record.problems.push(Problem { at, part: text("part"), cause: text("cause") });
             }
             false
         });

@@ -192,7 +192,7 @@ fn listing(world: &World, record: &Record) -> String {
         ));
     }
     lines.extend(record.signals.iter().map(|it| (it.at, format!("{} = {}", it.name, it.value))));
-    lines.extend(record.problems.iter().map(|it| (it.at, format!("problem {}", it.text))));
+    lines.extend(record.problems.iter().map(|it| (it.at, format!("problem {it}"))));
     lines.sort_by_key(|(at, _)| *at);
     let mut text = format!("the world begins at {}\n", world.date(0));
     lines.iter().for_each(|(at, line)| _ = writeln!(text, "{at} {line}"));

@@ -80,7 +80,7 @@ impl<'a> Case<'a> {
         harmed.extend(self.world.has(Part::Tank).then_some("pump"));
         for problem in &self.record.problems {
             self.require(harmed.iter().any(|name| problem.names(name)), Flaw::Extra, || {
-                format!("status lists at {}: {}", shown(problem.at), problem.text)
+                format!("status lists at {}: {problem}", shown(problem.at))
             });
         }
     }

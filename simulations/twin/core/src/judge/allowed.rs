@@ -90,7 +90,7 @@ impl Case<'_> {
         listed.any(|it| names.iter().any(|name| it.names(name))).then_some(Excuse::Problem)
     }
 
-    /// For a wait that is overdue at `at`: the time until which each answer of `status` has named the subject.
+    /// For a wait that is overdue at `at`: the time until which each answer of `status` has explained it.
     /// The first must do so within a minute, and so must the first after each gap.
     pub(super) fn listed_until(&self, names: &[&str], at: Ms) -> Option<Ms> {
         let after_gaps = |mut limit: Ms, since: Ms| {
@@ -104,8 +104,8 @@ impl Case<'_> {
         let mut until = None;
         let mut limit = after_gaps(at + MINUTE, at);
         for problem in self.record.problems.iter().filter(|it| it.at >= at - STATUS_EVERY) {
-            let is_named = names.iter().any(|name| problem.names(name));
-            if is_named && !problem.is_state_of_device() && problem.at <= limit {
+            let is_explained = names.iter().any(|name| problem.explains_wait_for(name));
+            if is_explained && problem.at <= limit {
                 limit = after_gaps(problem.at + STATUS_EVERY + IN_FLIGHT, problem.at);
                 until = Some(limit);
             }

@@ -188,12 +188,14 @@ fn an_alarm_may_wait_only_while_each_status_names_its_device() {
         times.iter().fold(trial.clone(), |trial, at| trial.problem(death + at, &text))
     };
     let always = [80, 100, 120, 140, 160, 180];
+    let overdue = "has not been heard since this node was down or frozen";
     late.fails(Flaw::Late);
-    listed(&late, &always, "has not been heard").is_excused(Excuse::Problem);
+    listed(&late, &always, overdue).is_excused(Excuse::Problem);
     listed(&late, &always, "down (silent)").fails(Flaw::Late);
-    listed(&late, &[100, 120, 160, 180], "has not been heard").fails(Flaw::Late);
-    listed(&late, &[100, 120, 140], "has not been heard").fails(Flaw::Late);
-    listed(&never, &always, "has not been heard").fails(Flaw::Missing);
+    listed(&late, &always, "is down, in new words").fails(Flaw::Late);
+    listed(&late, &[100, 120, 160, 180], overdue).fails(Flaw::Late);
+    listed(&late, &[100, 120, 140], overdue).fails(Flaw::Late);
+    listed(&never, &always, overdue).fails(Flaw::Missing);
 }
 
 #[test]
@@ -249,9 +251,9 @@ fn an_older_order_never_returns_and_a_job_runs_once_on_its_targets() {
 fn no_node_crashes_and_the_calm_status_names_only_faults_of_the_world() {
     let mut trial = Trial::of(Part::Alarms);
     let harmed = trial.world.with_role(Role::Door).next().unwrap().name;
-    trial.calm.problems.push(Problem { at: 0, text: format!("{harmed}: is silent") });
+    trial.calm.problems.push(problem(0, &format!("{harmed}: is silent")));
     assert!(trial.verdict().failures.is_empty());
-    trial.calm.problems.push(Problem { at: 0, text: "clock: is uncertain".to_owned() });
+    trial.calm.problems.push(problem(0, "clock: is uncertain"));
     trial.fails(Flaw::Extra);
     trial.record.crashes.push("site has ended".to_owned());
     trial.fails(Flaw::Crash);
@@ -325,7 +327,7 @@ impl Trial {
     }
 
     fn problem(mut self, at: i64, text: &str) -> Self {
-        self.record.problems.push(Problem { at: at * SECOND, text: text.to_owned() });
+        self.record.problems.push(problem(at * SECOND, text));
         self
     }
 
@@ -348,4 +350,10 @@ impl Trial {
             "{verdict:?}"
         );
     }
+}
+
+/// `text` has the form `PART: CAUSE`.
+fn problem(at: Ms, text: &str) -> Problem {
+    let (part, cause) = text.split_once(": ").unwrap_or((text, ""));
+    Problem { at, part: part.to_owned(), cause: cause.to_owned() }
 }
