@@ -20,6 +20,9 @@ pub const RULE_VALUES: &str = "copy-values";
 /// The same window at the site and in the cloud.
 pub const RULES_OF_WINDOWS: [&str; 2] = ["count-at-site", "count-in-cloud"];
 pub const RULE_HOLD: &str = "dry-run";
+/// The same hold time on the records of polls and on the published value, each with the register that it writes.
+pub const WIRED_HOLDS: [(&str, &str); 2] =
+    [("trip-by-poll", "gauge/by_poll"), ("trip-by-value", "gauge/by_value")];
 pub const RULE_MINUTE: &str = "dose-each-minute";
 pub const RULE_DAY: &str = "dose-each-day";
 pub const RULE_FAN: &str = "cool-oven";

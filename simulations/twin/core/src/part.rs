@@ -8,6 +8,7 @@ pub enum Part {
     Polls,
     Windows,
     Holds,
+    WiredHolds,
     Ticks,
     Alarms,
     History,
@@ -35,11 +36,12 @@ pub enum Switch {
 
 use Switch::{Needs, On};
 
-pub const PARTS: [(Part, &str, Switch); 17] = [
+pub const PARTS: [(Part, &str, Switch); 18] = [
     (Part::Rows, "rows", On),
     (Part::Polls, "polls", On),
     (Part::Windows, "windows", On),
     (Part::Holds, "holds", On),
+    (Part::WiredHolds, "wired-holds", Needs("a wired hold acts once, over restarts and freezes")),
     (Part::Ticks, "ticks", On),
     (Part::Alarms, "alarms", On),
     (Part::History, "history", On),

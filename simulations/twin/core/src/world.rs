@@ -123,6 +123,11 @@ impl World {
         times.filter_map(|at| Some((at, device.reading(at)?))).collect()
     }
 
+    /// The episodes of low pressure at the wired gauge, which sits beside the first sensor.
+    pub fn gauge_episodes(&self) -> &[Span] {
+        self.with_role(Role::Pressure).next().map_or(&[], |sensor| &sensor.episodes)
+    }
+
     /// A part of each whole cycle, in seconds from the start of the cycle.
     pub fn in_each_cycle(&self, seconds: (i64, i64)) -> impl Iterator<Item = Span> + use<> {
         let starts = Span::lasting(0, self.length / CYCLE * CYCLE).every(CYCLE);
@@ -199,7 +204,9 @@ impl World {
 
     fn needs(&self, device: &Device) -> bool {
         let parts: &[Part] = match device.role {
-            Role::Pressure => &[Part::Rows, Part::History, Part::Holds, Part::Alarms],
+            Role::Pressure => {
+                &[Part::Rows, Part::History, Part::Holds, Part::WiredHolds, Part::Alarms]
+            }
             Role::Door | Role::Mote => &[Part::Alarms],
             Role::Counter => &[Part::Windows],
             Role::Presence if device.dies.is_some() => &[Part::Flapping],

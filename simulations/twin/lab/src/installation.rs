@@ -65,13 +65,17 @@ pub fn hardware(world: &World, gateway: SocketAddr) -> String {
             text += "timestamps = true\nheartbeat_s = 0\n";
         }
         for (name, address) in registers {
-            let is_output = matches!(*name, "minute" | "day" | "run" | "heater");
+            let is_output =
+                matches!(*name, "minute" | "day" | "run" | "heater" | "by_poll" | "by_value");
             let register = format!("{{ address = {address}, writable = {is_output} }}");
             let _ = writeln!(text, "settings.registers.{name} = {register}");
         }
     };
     if world.has(Part::Polls) {
         unit("meter", plant::METER, PERIOD, &[("second", 0)]);
+    }
+    if world.has(Part::WiredHolds) {
+        unit("gauge", plant::GAUGE, PERIOD, &[("bar", 0), ("by_poll", 1), ("by_value", 2)]);
     }
     if world.has(Part::Ticks) {
         unit("doser", plant::DOSER, MINUTE, &[("minute", 0), ("day", 1)]);
@@ -121,6 +125,15 @@ pub fn rules(world: &World, plan: &Plan) -> Vec<(&'static str, Value)> {
             "SELECT topic(3) AS device, n FROM '{inlet}', '{outlet}' WHERE {held} AND changed({held})"
         );
         rules.report(names::RULE_HOLD, Place::Site, &sql);
+    }
+    if world.has(Part::WiredHolds) {
+        let inputs = [("$events/device_poll/gauge", "values.bar"), ("hw/gauge/bar", "payload")];
+        for ((rule, register), (topic, bar)) in names::WIRED_HOLDS.into_iter().zip(inputs) {
+            let held = format!("debounce({bar} < 1, {})", HOLD / SECOND);
+            let sql =
+                format!(r#"SELECT 1 AS command FROM "{topic}" WHERE {held} AND changed({held})"#);
+            rules.switch(rule, Place::Plant, register, &sql);
+        }
     }
     if world.has(Part::Ticks) {
         let sql = |period| format!("SELECT 1 AS command FROM '$timer/{period}'");

@@ -19,6 +19,7 @@ pub const PUMP: u8 = 5;
 pub const TANK: u8 = 6;
 pub const BOILER: u8 = 7;
 pub const PRESS: u8 = 8;
+pub const GAUGE: u8 = 9;
 
 /// The level moves by one each second. The rule stops the pump above 90.
 const LEVEL_EMPTY: u16 = 20;
@@ -114,6 +115,9 @@ impl Units {
         Some(match (unit, address) {
             (METER, 0) => (now.max(0) / SECOND) as u16,
             (DOSER, _) => 0,
+            (GAUGE, 0) if world.gauge_episodes().iter().any(|episode| episode.has(now)) => 0,
+            (GAUGE, 0) => 3,
+            (GAUGE, _) => 0,
             (OVEN, 0) if is_in(cycle::OVEN_HOT) => 90,
             (OVEN, 0) => 50,
             (VALVE, 0) => world.is_valve_open(now).into(),
@@ -137,6 +141,7 @@ impl Units {
         match (unit, address) {
             (DOSER, 0) => Some(names::DOSE_MINUTE),
             (DOSER, 1) => Some(names::DOSE_DAY),
+            (GAUGE, 1 | 2) => Some(names::WIRED_HOLDS[usize::from(address) - 1].1),
             (PUMP, 1) => {
                 let is_stop = word == 0 && self.pump == 1;
                 self.stops += u32::from(is_stop);

@@ -77,6 +77,13 @@ impl Case<'_> {
         places
     }
 
+    /// Each run has its own moments of polls, so a series that depends on them is held against the world alone.
+    pub(super) fn forget_calm_times(&mut self, series: &Series<'_>) {
+        if let Some(calm) = &mut self.calm {
+            calm.retain(|(name, _), _| *name != series.name);
+        }
+    }
+
     /// Prefers a due action that is on time, and among those the first that must not be missing.
     fn pair(&self, series: &Series<'_>, dues: &[Due], open: &[usize], seen: Seen) -> Option<usize> {
         let is_caused = |due: &Due| due.key == seen.key && due.cause.from <= seen.at + TIME_ERROR;

@@ -87,6 +87,9 @@ fn signals(world: &World) -> Vec<Signal> {
     world.span().every(PERIOD).for_each(|at| add(at, names::METER, at / SECOND));
     world.span().every(MINUTE).for_each(|at| add(at, names::DOSE_MINUTE, 1));
     add(world.midnight, names::DOSE_DAY, 1);
+    for episode in world.gauge_episodes().iter().filter(|it| it.length() > HOLD) {
+        names::WIRED_HOLDS.iter().for_each(|(_, register)| add(episode.from + HOLD, register, 1));
+    }
     for hot in world.in_each_cycle(cycle::OVEN_HOT) {
         add(hot.from, names::FAN, 1);
         add(hot.until, names::FAN, 0);

@@ -123,6 +123,7 @@ impl<'a> Case<'a> {
             Part::Presence => self.check_presence(),
             Part::Windows => self.check_windows(),
             Part::Holds => self.check_holds(),
+            Part::WiredHolds => self.check_wired_holds(),
             Part::Ticks => self.check_ticks(),
             Part::Means => self.check_means(),
             Part::Alarms => self.check_alarms(),

@@ -132,10 +132,7 @@ impl Case<'_> {
             self.check_date(&payload, row.number(date), row.has_any_mark(), truth);
             seen.push(Seen { key, at: row.arrived });
         }
-        // Each run has its own moments of polls, so these are held against the meter alone.
-        if let Some(calm) = &mut self.calm {
-            calm.retain(|(name, _), _| *name != series.name);
-        }
+        self.forget_calm_times(&series);
         let due = |(at, second): &(Ms, i64)| Due::new(*second, *at, self.gap(moment(*at)));
         let dues: Vec<_> = reads.iter().map(due).collect();
         self.compare(&series, &dues, &seen);

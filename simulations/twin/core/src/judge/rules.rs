@@ -7,12 +7,15 @@ use super::allowed::TIME_ERROR;
 use super::readings::prompt;
 use super::{Case, Excuse, Flaw, moment, shown};
 use crate::names::{self, SINK};
+use crate::plan::{Fault, Harm, SITE};
 use crate::record::Row;
 use crate::time::{DAY, MINUTE, Ms, SECOND, Span};
 use crate::world::{self, Device, HOLD, PERIOD, Role, WINDOW};
 
 /// A mean may differ by so many kilowatts from the world's, because a poll can miss the edge of a second.
 const MEAN_ERROR: i64 = 5;
+/// A node counts up to 4 s of a freeze, and the lab moves in steps.
+const FREEZE_COUNTED: Ms = 5 * SECOND;
 
 impl Case<'_> {
     /// Each reading of the counter must count in exactly one result.
@@ -63,6 +66,35 @@ impl Case<'_> {
             };
             let long = device.episodes.iter().filter(|episode| episode.length() > HOLD);
             let dues: Vec<_> = long.map(due).collect();
+            self.compare(&series, &dues, &seen);
+        }
+    }
+
+    /// Each rule writes its register once in each episode that outlasts the hold time.
+    pub(super) fn check_wired_holds(&mut self) {
+        let episodes = self.world.gauge_episodes();
+        for (rule, register) in names::WIRED_HOLDS {
+            let subjects = [rule];
+            let series = prompt(format!("trips of {rule}"), &subjects);
+            let series = Series { timing: Timing::Wait, is_local: true, slack: PERIOD, ..series };
+            let trip = |(at, _)| {
+                let episode = episodes.iter().rfind(|episode| episode.from <= at);
+                Seen { key: episode.map_or(at, |episode| episode.from), at }
+            };
+            let seen: Vec<_> = self.signals(register).into_iter().map(trip).collect();
+            let long = episodes.iter().filter(|episode| episode.length() > HOLD);
+            let dues: Vec<_> =
+                long.map(|episode| self.due_trip(&series, *episode, &seen)).collect();
+            for trip in &seen {
+                let due = dues.iter().find(|due| due.key == trip.key);
+                let from = due.map_or(trip.key, |due| due.cause.from);
+                let held = self.observed(Span { from, until: trip.at });
+                self.require(held >= HOLD, Flaw::Early, || {
+                    let [at, held] = [trip.at, held].map(shown);
+                    format!("{}: the hold time ended at {at}, after {held}", series.name)
+                });
+            }
+            self.forget_calm_times(&series);
             self.compare(&series, &dues, &seen);
         }
     }
@@ -132,6 +164,35 @@ impl Case<'_> {
             });
         }
         counted.into_iter().filter(|at| *at < self.world.length).collect()
+    }
+
+    /// A restart before the trip starts the hold time from zero, because the value may have changed.
+    fn due_trip(&self, series: &Series<'_>, episode: Span, seen: &[Seen]) -> Due {
+        let starting = |from| Due {
+            key: episode.from,
+            at: from + HOLD + PERIOD / 2,
+            cause: Span { from, ..episode },
+            if_missing: None,
+        };
+        let is_restart =
+            |it: &&Fault| it.node == SITE && it.harm.stops_node() && it.harm != Harm::Freeze;
+        let mut due = starting(episode.from);
+        for down in self.plan.faults.iter().filter(is_restart).map(|fault| fault.span) {
+            let wait = Span { from: due.cause.from, until: self.end_of_wait(series, &due, due.at) };
+            let has_tripped = seen.iter().any(|trip| trip.key == due.key && trip.at < down.until);
+            if down.overlaps(wait) && !has_tripped {
+                due = starting(down.until);
+            }
+        }
+        due
+    }
+
+    /// The most that the site may have counted of this time.
+    fn observed(&self, span: Span) -> Ms {
+        let freezes =
+            self.plan.faults.iter().filter(|it| it.node == SITE && it.harm == Harm::Freeze);
+        let frozen = freezes.map(|it| it.span.until.min(span.until) - it.span.from.max(span.from));
+        span.length() - frozen.map(|time| (time - FREEZE_COUNTED).max(0)).sum::<Ms>()
     }
 
     /// A timer's rule writes a register, which sees the true moment of each tick.

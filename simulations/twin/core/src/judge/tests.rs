@@ -144,6 +144,32 @@ fn a_hold_time_never_ends_early_and_a_gap_adds_once() {
 }
 
 #[test]
+fn a_hold_time_on_a_wired_value_ends_once_and_only_a_restart_starts_it_from_zero() {
+    let trial = Trial::of(Part::WiredHolds);
+    let start = trial.world.gauge_episodes()[0].from / SECOND;
+    let register = names::WIRED_HOLDS[0].1;
+    trial.clone().silenced(register).fails(Flaw::Missing);
+    let restarted = trial.clone().fault(SITE, Harm::Restart, start + 130, start + 140);
+    restarted.signal(start + 270, register, 1).fails(Flaw::Extra);
+    let tripped = |node, harm, after: i64| {
+        let mut trial = trial.clone().fault(node, harm, start + 60, start + 80);
+        let first = trial.record.signals.iter_mut().filter(|it| it.at / SECOND == start + 125);
+        first.for_each(|trip| trip.at = (start + after) * SECOND);
+        trial
+    };
+    assert!(tripped(SITE, Harm::PowerCut, 210).verdict().failures.is_empty());
+    tripped(SITE, Harm::PowerCut, 204).fails(Flaw::Early);
+    tripped(SITE, Harm::PowerCut, 250).fails(Flaw::Late);
+    tripped(CLOUD, Harm::PowerCut, 210).fails(Flaw::Late);
+    tripped(SITE, Harm::Freeze, 155).is_excused(Excuse::Delay);
+    tripped(SITE, Harm::Freeze, 139).fails(Flaw::Early);
+    tripped(SITE, Harm::Freeze, 210).fails(Flaw::Late);
+    let step = Harm::WrongClock { by: HOUR, is_set_right: true };
+    tripped(SITE, step, 124).fails(Flaw::Early);
+    tripped(SITE, step, 155).fails(Flaw::Late);
+}
+
+#[test]
 fn a_tick_fires_once() {
     let trial = Trial::of(Part::Ticks);
     let midnight = trial.world.midnight / SECOND;
