@@ -34,9 +34,13 @@ pub enum Disturbance {
     Replace,
     /// A spare gets a backup in which the job still waits.
     Restore,
+    /// Bursts of other keys exceed the limit of a rule's state, during a hold time and in an open window.
+    Ballast,
+    /// The devices are spread over two members, and one member lacks the sink's section.
+    Uneven,
 }
 
-pub const DISTURBANCES: [(Disturbance, &str, Switch); 16] = [
+pub const DISTURBANCES: [(Disturbance, &str, Switch); 18] = [
     (Disturbance::Calm, "calm", On),
     (Disturbance::Restart, "restart", On),
     (Disturbance::PowerCut, "power-cut", On),
@@ -53,6 +57,8 @@ pub const DISTURBANCES: [(Disturbance, &str, Switch); 16] = [
     (Disturbance::Move, "move", Needs("the state of a device follows the device")),
     (Disturbance::Replace, "replace", Needs("a spare learns the state of the site's jobs")),
     (Disturbance::Restore, "restore", Needs("a restored gateway waits for the state of its jobs")),
+    (Disturbance::Ballast, "ballast", Needs("the state of a rule is never evicted")),
+    (Disturbance::Uneven, "uneven", Needs("a sink belongs to the cluster")),
 ];
 
 impl Disturbance {

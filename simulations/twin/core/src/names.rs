@@ -14,6 +14,8 @@ pub const MOTOR: &str = "site-motor";
 pub const PANEL: &str = "site-panel";
 /// A target of the job, a target that is never switched on, and a device that is added after the job.
 pub const WORKERS: [&str; 3] = ["site-worker", "site-shelved", "site-latecomer"];
+/// The gateway that publishes the other keys of a run with ballast.
+pub const BALLAST: &str = "site-ballast";
 
 pub const RULE_POLLS: &str = "copy-polls";
 pub const RULE_VALUES: &str = "copy-values";
@@ -48,6 +50,11 @@ pub fn readings_of(device: &str) -> String {
 
 pub fn presence_of(device: &str) -> String {
     format!("{SITE}/dev/{device}/status")
+}
+
+/// The sink does not take these topics.
+pub fn ballast_of(key: &str) -> String {
+    format!("{SITE}/ballast/{key}")
 }
 
 pub fn results_of(rule: &str) -> String {

@@ -32,7 +32,7 @@ pub enum Layout {
     Lone,
     /// The site is a leaf, and the sink is at its hub.
     Leaf,
-    /// Two members, each with the sink.
+    /// Two members. Each has the sink, except under [`Disturbance::Uneven`].
     Members,
 }
 
@@ -119,6 +119,7 @@ impl Plan {
         let one = |node, harm, span| vec![Fault { node, harm, span }];
         match kind {
             D::Calm | D::Mixed | D::OneConnection | D::Members | D::Balancer => Vec::new(),
+            D::Ballast | D::Uneven => Vec::new(),
             D::Restart | D::Alike | D::Once => one(node, Harm::Restart, span),
             D::Freeze => one(node, Harm::Freeze, span),
             D::Cut => one(SITE, Harm::Cut, span.widened(length / 2, length / 2)),
@@ -171,9 +172,9 @@ impl Plan {
 fn layout_for(disturbance: Disturbance, dice: &mut Dice) -> Layout {
     use Disturbance as D;
     match disturbance {
-        D::Calm | D::StoppedClock | D::OneConnection => Layout::Lone,
+        D::Calm | D::StoppedClock | D::OneConnection | D::Ballast => Layout::Lone,
         D::Cut | D::Alike | D::Replace | D::Restore => Layout::Leaf,
-        D::Members | D::Once | D::Balancer | D::Move => Layout::Members,
+        D::Members | D::Once | D::Balancer | D::Move | D::Uneven => Layout::Members,
         D::Restart | D::PowerCut | D::WrongClock | D::Freeze | D::Mixed => {
             pick(dice, &[Layout::Lone, Layout::Leaf, Layout::Leaf])
         }

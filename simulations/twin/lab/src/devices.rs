@@ -145,6 +145,9 @@ impl<'a> Devices<'a> {
                 is_awake.then(|| Dice::new(self.world.seed ^ turn as u64).below(2) as usize)
             }
             Disturbance::Members | Disturbance::Once => Some((device.phase / SECOND % 2) as usize),
+            Disturbance::Uneven => {
+                self.world.devices.iter().position(|it| it.name == device.name).map(|at| at % 2)
+            }
             Disturbance::Move => {
                 let has_left = self.plan.faults.iter().any(|it| now >= it.span.from + MOVES_AFTER);
                 Some(if has_left { SITE } else { CLOUD })

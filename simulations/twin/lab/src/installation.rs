@@ -104,6 +104,11 @@ pub fn rules(world: &World, plan: &Plan) -> Vec<(&'static str, Value)> {
     let mut rules = Rules { plan, all: Vec::new() };
     let readings = |device| names::readings_of(device);
     let minutes = WINDOW / MINUTE;
+    // Each topic of the ballast is a key, although one client sends all. Its windows have no result.
+    let with_ballast = |sql| if plan.disturbance == Disturbance::Ballast { sql } else { "" };
+    let filter = format!(", '{}'", names::ballast_of("+"));
+    let [ballast, over, having] =
+        [&filter, " OVER (PARTITION BY topic())", " HAVING max(n) > 0"].map(with_ballast);
     if world.has(Part::Polls) {
         let sql = r#"SELECT * FROM "$events/device_poll/meter""#;
         rules.report(names::RULE_POLLS, Place::Plant, sql);
@@ -112,17 +117,19 @@ pub fn rules(world: &World, plan: &Plan) -> Vec<(&'static str, Value)> {
     if world.has(Part::Windows) {
         let sql = format!(
             "SELECT count(*) AS readings, sum(v) AS total, min(n) AS oldest, max(n) AS newest, \
-             window_end() AS ends FROM '{}' GROUP BY topic(3), TUMBLINGWINDOW(mi, {minutes})",
+             window_end() AS ends FROM '{}'{ballast} \
+             GROUP BY topic(3), TUMBLINGWINDOW(mi, {minutes}){having}",
             readings(names::COUNTER)
         );
         rules.report(names::RULES_OF_WINDOWS[0], Place::Site, &sql);
         rules.report(names::RULES_OF_WINDOWS[1], Place::Cloud, &sql);
     }
     if world.has(Part::Holds) {
-        let held = format!("debounce(v < 1, {})", HOLD / SECOND);
+        let held = format!("debounce(v < 1, {}){over}", HOLD / SECOND);
         let [inlet, outlet] = names::PRESSURES.map(readings);
         let sql = format!(
-            "SELECT topic(3) AS device, n FROM '{inlet}', '{outlet}' WHERE {held} AND changed({held})"
+            "SELECT topic(3) AS device, n FROM '{inlet}', '{outlet}'{ballast} \
+             WHERE {held} AND changed({held}){over}"
         );
         rules.report(names::RULE_HOLD, Place::Site, &sql);
     }

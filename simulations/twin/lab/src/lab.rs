@@ -13,6 +13,7 @@ use outpost_twin_core::world::{TAIL, World};
 use serde_json::Value;
 
 use crate::api::{Call, Request};
+use crate::ballast::Ballast;
 use crate::devices::Devices;
 use crate::links::Links;
 use crate::machine::Machine;
@@ -49,6 +50,7 @@ pub struct Lab<'a> {
     pub webhook: Webhook,
     pub plant: Plant,
     pub devices: Devices<'a>,
+    pub ballast: Option<Ballast>,
     pub operator: Operator,
     pub record: Record,
     _claim: Option<Claim>,
@@ -63,6 +65,7 @@ pub fn run(program: &Path, world: &World, plan: &Plan, folder: &Path) -> Played<
     }
     lab.play_faults()?;
     lab.run_until(world.length + TAIL)?;
+    lab.ballast.iter().try_for_each(Ballast::check_delivery)?;
     lab.export_history()?;
     lab.read_logs();
     Ok(lab.record)
@@ -88,6 +91,7 @@ impl<'a> Lab<'a> {
             webhook: Webhook::open()?,
             plant: Plant::open()?,
             devices: Devices::new(world, plan),
+            ballast: None,
             operator: Operator::new(world, plan),
             record: Record::default(),
             _claim: claim,
@@ -163,6 +167,7 @@ impl<'a> Lab<'a> {
                 nodes.map(|(it, ports)| it.is_running().then_some(ports.mqtt)).collect();
             self.plant.flow(self.now, &mut self.record.signals);
             self.devices.act(self.now, &nodes, &mut self.record);
+            self.ballast.iter_mut().for_each(|ballast| ballast.act(self.now));
             self.operate();
         }
         if self.wake() || is_new_second { self.settle() } else { Ok(()) }

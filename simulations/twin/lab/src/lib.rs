@@ -11,6 +11,7 @@
 #![cfg(target_os = "linux")]
 
 mod api;
+mod ballast;
 mod clock;
 mod devices;
 mod faults;

@@ -10,6 +10,7 @@ use outpost_twin_core::plan::{CLOUD, Layout, SITE};
 use serde_json::{Value, json};
 
 use crate::api::Request;
+use crate::ballast::Ballast;
 use crate::installation;
 use crate::lab::{Lab, Played};
 use crate::operator;
@@ -38,6 +39,9 @@ impl Lab<'_> {
                 let answer = self.ask(&operator::addition(office, device))?;
                 self.keep_key(device.name, &answer);
             }
+        }
+        if self.plan.disturbance == Disturbance::Ballast {
+            self.add_ballast()?;
         }
         for (name, rule) in installation::rules(self.world, self.plan) {
             let node = if rule.get("sites").is_some() { SITE } else { office };
@@ -126,6 +130,14 @@ impl Lab<'_> {
         Ok(fs::write(self.path(SITE, "conf.d/cluster.toml"), section)?)
     }
 
+    fn add_ballast(&mut self) -> Played {
+        let path = format!("/api/v1/devices/{}", names::BALLAST);
+        let answer = self.ask(&Request::with(SITE, "POST", path, json!({"roles": ["device"]})))?;
+        let key = answer["key"].as_str().ok_or("the ballast has got no key")?;
+        self.ballast = Some(Ballast::connect(self.world, self.ports[SITE].mqtt, key)?);
+        Ok(())
+    }
+
     fn configure(&self, node: usize) -> Played {
         let ports = self.ports[node];
         let file = self.path(node, "outpost.toml");
@@ -166,7 +178,8 @@ impl Lab<'_> {
         if node == SITE || !is_leaf_layout {
             text += &installation::access_and_watches(self.world);
         }
-        if node == CLOUD || !is_leaf_layout {
+        let lacks_sink = node == CLOUD && self.plan.disturbance == Disturbance::Uneven;
+        if (node == CLOUD || !is_leaf_layout) && !lacks_sink {
             text += &installation::sink(self.webhook.address());
         }
         if node == SITE {
