@@ -30,19 +30,36 @@ async fn a_shared_field_gets_its_type_in_the_name_whatever_the_error_says() {
 
 #[e2e(current_thread)]
 async fn many_conflicts_cost_only_their_messages_and_few_flushes() {
-    let (influx, site) = Mock::with_site("other").await;
+    let (influx, mut site) = Mock::with_site("other").await;
     influx.set_broken(true);
-    let payload =
-        |n: usize| json!({ "n": n, "temp": if n % 10 == 9 { json!("off") } else { json!(21) } });
-    let payloads: Vec<_> = (0..300).map(|n| payload(n).to_string()).collect();
-    let messages: Vec<_> = payloads.iter().map(|it| ("plant/1", it.as_bytes())).collect();
-    site.publish(&messages).await;
-    assert_eq!(site.fails_with("HTTP 400").await["dead_letters"], 0);
+    publish_conflicts(&site, 0).await;
+    // A server that recovers during the search for a witness may see any message first, and that one would decide the type.
+    site.process.take().expect("it runs").kill_9().await;
     influx.set_broken(false);
-    let sink = site.reaches("idle").await;
-    assert_eq!(json!([sink["delivered"], sink["dead_letters"]]), json!([270, 30]));
+    site.restart().await;
+    assert_eq!(site.reaches("idle").await["dead_letters"], 30);
     assert_eq!(influx.fields().len(), 270);
     assert!(influx.flushes() <= 15, "{} flushes", influx.flushes());
+
+    let flushes = influx.flushes();
+    influx.set_broken(true);
+    publish_conflicts(&site, 30).await;
+    influx.set_broken(false);
+    let sink = site.reaches("idle").await;
+    assert_eq!(json!([sink["delivered"], sink["dead_letters"]]), json!([540, 60]));
+    assert_eq!(influx.fields().len(), 540);
+    assert!(influx.flushes() - flushes <= 15, "{} flushes", influx.flushes() - flushes);
+}
+
+/// Publishes 300 messages to a broken server, of which each tenth has a text for a number. They make no further dead letter.
+async fn publish_conflicts(site: &Site, dead_letters: usize) {
+    let temp = |n: usize| if n % 10 == 9 { json!("off") } else { json!(21) };
+    let numbers = dead_letters * 10..dead_letters * 10 + 300;
+    let payloads: Vec<_> =
+        numbers.map(|n| json!({ "n": n, "temp": temp(n) }).to_string()).collect();
+    let messages: Vec<_> = payloads.iter().map(|it| ("plant/1", it.as_bytes())).collect();
+    site.publish(&messages).await;
+    assert_eq!(site.fails_with("HTTP 400").await["dead_letters"], dead_letters);
 }
 
 #[e2e(current_thread)]
