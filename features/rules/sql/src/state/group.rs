@@ -142,15 +142,15 @@ impl Grouping {
         let group: Group = minicbor::decode(bytes).ok()?;
         let fits = |pane: &Pane| {
             pane.totals.len() == self.aggregates.len()
-                && pane.last.as_ref().is_none_or(|last| last.carried.len() == self.carried.len())
+                && pane.last.as_ref().is_none_or(|last| self.carries(&last.carried))
                 && pane.first_ms.max(pane.last_ms) <= LATEST_MS
         };
         let span_fits = |span: &Span| {
             span.values.len() == self.aggregates.len() && span.from_ms.max(span.to_ms) <= LATEST_MS
         };
-        let is_sound = group.carried.len() == self.carried.len()
+        let is_sound = self.carries(&group.carried)
             && group.closed_ms <= 2 * LATEST_MS
-            && group.before.as_ref().is_none_or(|last| last.carried.len() == self.carried.len())
+            && group.before.as_ref().is_none_or(|last| self.carries(&last.carried))
             && !group.is_empty()
             && group.spans.iter().all(span_fits)
             && group.panes.iter().all(fits);

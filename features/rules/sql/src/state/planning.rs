@@ -1,6 +1,7 @@
 //! Sorts the calls with state into those that run for each message and those that run for each window.
 
 use super::aggregate::Aggregate;
+use super::row::Kept;
 use super::series::{self, Series};
 use super::window::{self, Window};
 use crate::expr::{Call, Clause, Expr, Op, Span, Stateful};
@@ -27,6 +28,9 @@ pub(super) struct Grouping {
     pub bounds: Vec<(usize, usize)>,
     /// The terms of `SELECT` and `HAVING` that read the message. A group keeps their last values instead of its last message.
     pub carried: Vec<Expr>,
+    /// The places of the carried terms that call `time_uncertain()`. The window's mark is known only at its end, so a second
+    /// term for each, with the mark set, ends `carried`.
+    pub marked: Vec<usize>,
     /// They run for each window, before `HAVING`.
     pub series: Vec<SeriesCall>,
     pub having: Option<Expr>,
@@ -73,6 +77,7 @@ fn program(plan: &mut Plan, stateful: Stateful) -> Sorted<Program> {
         aggregates: Vec::new(),
         bounds: Vec::new(),
         carried: Vec::new(),
+        marked: Vec::new(),
         series: Vec::new(),
         having,
     });
@@ -259,7 +264,39 @@ impl Grouping {
         for expr in items.chain(&mut self.having).chain(series) {
             carry(expr, &stays, &mut self.carried, first_slot);
         }
+        self.marked =
+            (0..self.carried.len()).filter(|at| self.carried[*at].any(&is_mark)).collect();
+        for at in &self.marked {
+            let mut term = self.carried[*at].clone();
+            set_mark(&mut term);
+            self.carried.push(term);
+        }
     }
+
+    /// Whether stored values are those of the carried terms. A group of an earlier release lacks the second terms.
+    pub(super) fn carries(&self, values: &[Kept]) -> bool {
+        [self.carried.len(), self.carried.len() - self.marked.len()].contains(&values.len())
+    }
+
+    /// The values for the slots of the carried terms, in a window with this mark.
+    pub(super) fn slots_of(&self, mut values: Vec<Kept>, is_uncertain: bool) -> Vec<Kept> {
+        let second = values.split_off(values.len().min(self.carried.len() - self.marked.len()));
+        if is_uncertain {
+            self.marked.iter().zip(second).for_each(|(at, value)| values[*at] = value);
+        }
+        values
+    }
+}
+
+fn is_mark(expr: &Expr) -> bool {
+    matches!(expr.op, Op::Call(function) if function.names == "time_uncertain")
+}
+
+fn set_mark(expr: &mut Expr) {
+    if is_mark(expr) {
+        expr.op = Op::constant(true);
+    }
+    expr.children_mut().for_each(set_mark);
 }
 
 /// Replaces the largest terms that only read the message by slots.

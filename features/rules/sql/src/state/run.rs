@@ -440,8 +440,9 @@ impl<'a, 's> Run<'a, 's> {
     }
 
     fn summarize(&mut self, grouping: &'a Grouping, key: Key, summary: Summary) {
+        let carried = grouping.slots_of(summary.last.carried, self.scope.event.is_time_uncertain);
         let slots = &mut self.scope.slots;
-        slots.extend(summary.last.carried.into_iter().map(|kept| kept.0));
+        slots.extend(carried.into_iter().map(|kept| kept.0));
         for (call, result) in grouping.aggregates.iter().zip(summary.results) {
             slots[call.slot] = result;
         }

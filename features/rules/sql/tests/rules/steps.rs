@@ -142,6 +142,18 @@ fn a_window_inherits_the_mark_of_any_message() {
 }
 
 #[test]
+fn the_function_for_the_mark_gives_that_of_the_window() {
+    let sql = "SELECT VALUE [time_uncertain(), CASE WHEN time_uncertain() THEN -1 ELSE 5 END, topic(2)]
+               FROM 't' GROUP BY TUMBLINGWINDOW(mi, 10)";
+    let mut node = Node::new(sql);
+    node.send_after(1);
+    node.step(HOURS_3);
+    node.send_after(1_200);
+    node.pass(600);
+    assert_eq!(node.closed, [r#"[true,-1,"p7"] uncertain"#, r#"[false,5,"p7"]"#]);
+}
+
+#[test]
 fn a_held_value_goes_on_after_a_step_and_gains_no_weight() {
     let mut node = Node::new("SELECT VALUE avg(payload) FROM 't' GROUP BY TUMBLINGWINDOW(mi, 1)");
     node.held = Some(POLLED);
