@@ -11,6 +11,10 @@ use crate::table::{NONE, OWN};
 use crate::words::with_subject;
 use crate::{Cause, Health, Id, Kind, Ms, Second, State, Verdict};
 
+/// A crash delays a repeat by at most a tenth of its wait, which is so many times the loss of a hold time. Lower: more syncs
+/// while an alarm is open.
+const REPEAT_LOSS_FACTOR: Ms = 10;
+
 /// An event on `$events/device_health`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alarm {
@@ -101,7 +105,10 @@ impl Health {
     pub(crate) fn schedule_repeat(&mut self, id: Id) {
         match self.repeat_at(id) {
             Some(at) if at <= self.now => self.mark_dirty(id),
-            Some(at) => self.wake_by(id, at),
+            Some(at) => {
+                self.keep_time_for(id, (at - self.at(id).announced_at.ms()) * REPEAT_LOSS_FACTOR);
+                self.wake_by(id, at);
+            }
             None => {}
         }
     }

@@ -342,18 +342,4 @@ impl Health {
             None => Verdict::OK,
         }
     }
-
-    fn pause(&mut self, id: Id) -> Option<Cause> {
-        let profile = &self.at(id).profile;
-        if profile.is_disabled {
-            return Some(Cause::Disabled);
-        }
-        let end = profile.pause.as_ref()?.until_ms.map(|until_ms| self.monotonic(until_ms));
-        match end {
-            Some(end) if end <= self.now => return None,
-            Some(end) => self.wake_by(id, end),
-            None => {}
-        }
-        Some(Cause::Paused)
-    }
 }

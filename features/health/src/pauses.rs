@@ -61,6 +61,7 @@ impl Health {
         self.pauses.is_time_due = true;
         self.save_times();
         (1..self.slots()).for_each(|id| self.watch_silence(id));
+        self.save_waits();
     }
 
     /// The devices that have not shown up since a pause, and that a node without the pause may have found missing by now. Their
@@ -220,6 +221,7 @@ impl Health {
         let now = self.now;
         self.pauses.resumed = now;
         self.pauses.last_ms = pause_ms;
+        self.pause_waits(pause_ms);
         let return_ms = (pause_ms + OBSERVED_GAP_MS as Ms).min(self.settings.return_ms());
         for id in 1..self.slots() {
             let entry = self.at_mut(id);

@@ -12,10 +12,13 @@ use crate::entry::{
 };
 use crate::marks::{self, Mark};
 use crate::pace::Pace;
+use crate::pause_ends::StoredPauseEnd;
 use crate::replays::LastMessage;
 use crate::table::{NONE, OWN};
+use crate::wishes::Wait;
 use crate::{
-    About, Alarm, Batch, Cause, Health, Id, Kind, NEVER, Protocol, Second, Source, State, Verdict,
+    About, Alarm, Batch, Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State,
+    Verdict,
 };
 
 /// The start of the keys that [`Health::restore`] takes.
@@ -31,7 +34,7 @@ const CONNECTION_FLAGS: u32 = STEADY | EXPECTED;
 /// A past change of a device's health, or a repeat of its alarm.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Change {
-    /// Milliseconds since 1970.
+    /// Milliseconds since 1970, by the date at that time. [`Health::date_of`] corrects it.
     #[n(0)]
     pub at_ms: u64,
     #[n(1)]
@@ -44,6 +47,12 @@ pub struct Change {
     pub attempt: u8,
     #[n(5)]
     pub gave_up: bool,
+    /// The date was uncertain. `None` is false.
+    #[n(6)]
+    pub(crate) is_uncertain: Option<bool>,
+    /// The [process](Health::process), and the time on its monotonic clock.
+    #[n(7)]
+    pub(crate) moment: Option<(u32, Ms)>,
 }
 
 /// Times are milliseconds since 1970.
@@ -99,6 +108,13 @@ struct Row {
     /// See [`Health::silence_to_store`].
     #[n(19)]
     silent_since: Option<Observed>,
+    /// The last event of an open alarm, from which its next repeat counts.
+    #[n(20)]
+    announced_since: Option<Observed>,
+    #[n(21)]
+    pause_end: Option<StoredPauseEnd>,
+    #[n(22)]
+    waits: Option<Vec<Wait>>,
 }
 
 /// What the messages of a device have shown.
@@ -162,6 +178,7 @@ impl Health {
     }
 
     fn restore_row(&mut self, name: &str, row: &Row) -> Option<()> {
+        self.dates.handle_restore();
         let id = self.add_as(name, row.kind, Source::Parent)?;
         let site = match &row.site {
             _ if id == OWN => OWN,
@@ -180,10 +197,10 @@ impl Health {
         );
         let now = self.now;
         let kept = Second::of(self.now);
-        let past = |wall_ms: Option<u64>| {
-            wall_ms.map_or(NEVER, |wall_ms| self.monotonic(wall_ms).min(now))
-        };
+        let past = |wall_ms: Option<u64>| wall_ms.map_or(NEVER, |wall_ms| self.restored(wall_ms));
         let [heard, seen, since, known_since, announced_at] = row.times.map(past);
+        let announced_at =
+            row.announced_since.map_or(announced_at, |it| self.monotonic_at(it).min(now));
         let [sources, faults, attempt, naps, log_at] = row.counts;
         let entry = self.at_mut(id);
         [entry.verdict, entry.known, entry.announced, entry.logged] = row.verdicts;
@@ -208,6 +225,10 @@ impl Health {
         entry.flaps.calm_from = kept;
         row.notes.iter().for_each(|(cause, note)| self.set_note(id, *cause, note));
         self.stores.extend(row.store.map(|store| (id, store)));
+        self.restored_waits.extend(row.waits.clone().map(|waits| (id, waits)));
+        if let Some(end) = row.pause_end {
+            self.restore_pause_end(id, end);
+        }
         if let Some(last_event) = row.leaf_event {
             self.leaves.entry(id).or_default().last_event = last_event;
         }
@@ -247,7 +268,7 @@ impl Health {
         self.keep_reported(id, row.reported.to_vec());
         self.remember_client(id, row.client);
         let restored = |(mut mark, wall_s): (Mark, Option<u64>)| {
-            let at = |wall_s: u64| self.monotonic(wall_s.saturating_mul(1_000)).min(self.now);
+            let at = |wall_s: u64| self.restored(wall_s.saturating_mul(1_000));
             mark.at = wall_s.map_or(Second::NEVER, |wall_s| Second::of(at(wall_s)));
             mark.set(marks::RESTORED, true);
             mark
@@ -341,6 +362,10 @@ impl Health {
             gaps: entry.pace.stored(),
             silent_ms: 0,
             silent_since,
+            announced_since: (entry.announced.is_failure() && entry.announced_at != Second::NEVER)
+                .then(|| self.observed(entry.announced_at.ms())),
+            pause_end: self.pause_end_to_store(id),
+            waits: self.waits_to_store(id),
             lease_s: entry.lease_s,
             watch: entry.watch,
             day: (entry.day.bits, entry.day.slot),
@@ -373,13 +398,16 @@ impl Health {
         if entry.verdict == entry.logged && repeat.is_none() {
             return;
         }
+        let at = if repeat.is_some() { self.now } else { entry.since };
         let change = Change {
-            at_ms: if repeat.is_some() { self.wall(self.now) } else { thing.since_ms() },
+            at_ms: self.wall(at),
             verdict: entry.verdict,
             was: entry.logged.state,
             text: repeat.map_or_else(|| thing.text(), |alarm| alarm.text.clone()),
             attempt: repeat.map_or(0, |alarm| alarm.attempt),
             gave_up: repeat.is_some_and(|alarm| alarm.gave_up),
+            is_uncertain: self.dates.is_uncertain.then_some(true),
+            moment: (at >= self.started).then(|| (self.process(), at)),
         };
         let slot = entry.log_at % CHANGES_KEPT_MAX;
         batch.rows.push((change_key(&entry.name, entry.kind, slot), Some(encoded(&change))));

@@ -10,13 +10,15 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::channels::Channel;
 use crate::checks::Check;
 use crate::columns::Column;
+use crate::dates::Dates;
 use crate::entries::Entries;
 use crate::entry::{CONTESTED, DIRTY, Entry, STATED_VERSION, UNHEARD, UNSAVED};
 use crate::mirror::Mirror;
+use crate::pause_ends::PauseEnd;
 use crate::pauses::Pauses;
 use crate::sensors::Sensor;
 use crate::tree::{Bus, Outage};
-use crate::wishes::Wishes;
+use crate::wishes::{Wait, Wishes};
 use crate::{About, Cause, Kind, Ms, NEVER, Profile, Settings, Source, Verdict};
 
 /// Longest name of a device. A longer client id or topic level names no device (`outpost_fleet_refused_total`).
@@ -24,9 +26,6 @@ pub const THING_NAME_BYTES_MAX: usize = 512;
 
 /// Bytes of a text from outside in the sentence of a cause.
 const NOTE_BYTES: usize = 240;
-
-/// A smaller difference between the two clocks is jitter, and a larger one is a step of the wall clock.
-const CLOCK_STEP_MS: Ms = 2_000;
 
 /// Keys of further watches that a device remembers. Those of edited watches stay until newer keys displace them.
 const WATCHES_KEPT: usize = 64;
@@ -47,9 +46,9 @@ pub struct Health {
     pub(crate) settings: Settings,
     pub(crate) now: Ms,
     pub(crate) started: Ms,
-    /// The date less the monotonic clock.
-    offset_ms: Ms,
+    pub(crate) dates: Dates,
     pub(crate) pauses: Pauses,
+    pub(crate) pause_ends: BTreeMap<Id, PauseEnd>,
     seed: u64,
     pub(crate) entries: Entries,
     index: HashTable<Id>,
@@ -68,6 +67,8 @@ pub struct Health {
     /// The details of faults. The cause `None` has the sentence of another node.
     pub(crate) notes: BTreeMap<(Id, Option<Cause>), Box<str>>,
     pub(crate) wishes: BTreeMap<Id, Wishes>,
+    /// The waits from rows, until all shadows are read.
+    pub(crate) restored_waits: BTreeMap<Id, Vec<Wait>>,
     /// All shadows were read since the start.
     pub(crate) has_shadows: bool,
     pub(crate) outages: BTreeMap<Id, Outage>,
@@ -119,8 +120,9 @@ impl Health {
             settings,
             now: now.mono_ms as Ms,
             started: now.mono_ms as Ms,
-            offset_ms: now.date.unix_ms() as Ms - now.mono_ms as Ms,
+            dates: Dates::begin(now),
             pauses: Pauses::begin(now.mono_ms as Ms, now.observed),
+            pause_ends: BTreeMap::new(),
             seed,
             entries: Entries::default(),
             index: HashTable::new(),
@@ -135,6 +137,7 @@ impl Health {
             aliases: BTreeMap::new(),
             notes: BTreeMap::new(),
             wishes: BTreeMap::new(),
+            restored_waits: BTreeMap::new(),
             has_shadows: false,
             outages: BTreeMap::new(),
             buses: BTreeMap::new(),
@@ -179,11 +182,7 @@ impl Health {
     pub fn set_time(&mut self, now: Time) {
         self.now = self.now.max(now.mono_ms as Ms);
         self.follow_observed(now.mono_ms as Ms, now.observed);
-        let offset_ms = now.date.unix_ms() as Ms - now.mono_ms as Ms;
-        if (offset_ms - self.offset_ms).abs() > CLOCK_STEP_MS {
-            self.offset_ms = offset_ms;
-            self.touch_all(); // the pauses of operators end at a date
-        }
+        self.follow_date(now);
     }
 
     pub fn set_settings(&mut self, settings: Settings) {
@@ -267,6 +266,9 @@ impl Health {
         }
         if profile.is_watched && self.is_only_listed(id) {
             self.announce_line(id);
+        }
+        if old.pause.is_some() && profile.pause.is_none() {
+            self.pause_ends.remove(&id);
         }
         if *old != profile {
             self.at_mut(id).profile = shared(&mut self.profiles, profile);
@@ -523,17 +525,9 @@ impl Health {
         }
     }
 
-    /// Milliseconds since 1970.
-    pub(crate) fn wall(&self, at: Ms) -> u64 {
-        (at + self.offset_ms).max(0) as u64
-    }
-
-    pub(crate) fn wall_if_ever(&self, at: Ms) -> Option<u64> {
-        (at > NEVER).then(|| self.wall(at))
-    }
-
-    pub(crate) fn monotonic(&self, wall_ms: u64) -> Ms {
-        wall_ms.min(1 << 60) as Ms - self.offset_ms
+    /// A number that differs with each start.
+    pub(crate) fn process(&self) -> u32 {
+        xxh3_64_with_seed(b"process", self.seed) as u32
     }
 
     /// Frees the slots of entries without a source.
@@ -566,6 +560,8 @@ impl Health {
             self.leaves.remove(&id);
             self.failures.remove(&id);
             self.wishes.remove(&id);
+            self.restored_waits.remove(&id);
+            self.pause_ends.remove(&id);
             self.buses.remove(&id);
             self.forget_sensor(id);
             self.forget_channels(id);

@@ -188,6 +188,10 @@ answers! {
     pub struct ThingPage {
         /// The node that answers.
         pub node: String,
+        /// That node's date, against which the times of the devices have their ages.
+        pub now_ms: Option<u64>,
+        /// No trusted clock has confirmed that date, so all times may be wrong.
+        pub time_uncertain: bool,
         /// All devices.
         pub total: u64,
         /// The devices that the query selects.
@@ -343,6 +347,10 @@ answers! {
     pub struct ThingDetail {
         #[serde(flatten)]
         pub thing: Thing,
+        /// The date of the node that judges the device, against which the other times have their ages.
+        pub now_ms: Option<u64>,
+        /// No trusted clock has confirmed that date, so all times may be wrong.
+        pub time_uncertain: bool,
         /// The health as a whole sentence.
         pub verdict: String,
         /// The next step for an operator. Empty for `ok`.
@@ -393,6 +401,7 @@ answers! {
 
     pub struct ThingEvent {
         pub at_ms: u64,
+        pub time_uncertain: bool,
         pub health: String,
         pub was: String,
         pub cause: Option<String>,

@@ -60,7 +60,7 @@ fn from_earlier_release(node: &mut Node) {
     node.wait(1);
     for (_, row) in node.disk.iter_mut().filter(|(key, _)| key.starts_with(STATE_ROWS)) {
         let mut decoder = minicbor::Decoder::new(row);
-        assert!(matches!(decoder.array().unwrap(), Some(16 | 17)));
+        assert!(matches!(decoder.array().unwrap(), Some(16..=23)));
         (0..15).for_each(|_| decoder.skip().unwrap());
         let end = decoder.position();
         row.truncate(end);

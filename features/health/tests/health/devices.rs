@@ -275,7 +275,8 @@ fn a_disabled_device_is_paused_and_a_removed_one_ends_its_alarm() {
     node.health.set_profile(id, Profile::default());
     assert_eq!(node.events_in(1), ["pump ok"]);
     assert!(node.health.named("pump").is_none());
-    assert_eq!(node.disk.keys().collect::<Vec<_>>(), [b"health/state/nhall"], "the node's own row");
+    let own_rows = [&b"health/state/nhall"[..], b"health/time"];
+    assert_eq!(node.disk.keys().collect::<Vec<_>>(), own_rows);
 }
 
 #[test]

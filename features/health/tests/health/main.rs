@@ -2,6 +2,7 @@
 
 mod by_topic;
 mod checks;
+mod dates;
 mod devices;
 mod habits;
 mod hostile;

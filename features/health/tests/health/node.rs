@@ -16,6 +16,7 @@ pub struct Node {
     pub name: &'static str,
     pub health: Health,
     pub now: Now,
+    pub is_date_uncertain: bool,
     /// The observed time minus the monotonic clock.
     observed_less_mono_ms: i64,
     /// As the shard stores it with each batch.
@@ -50,6 +51,7 @@ impl Node {
             health,
             store: 0,
             now,
+            is_date_uncertain: false,
             observed_less_mono_ms: 0,
             stored_observed: Observed::default(),
             disk: BTreeMap::new(),
@@ -157,7 +159,12 @@ impl Node {
     }
 
     pub fn time(&self) -> Time {
-        time(self.now, self.observed_less_mono_ms)
+        let date = Date::new(self.now.wall_ms, self.is_date_uncertain);
+        Time { date, ..time(self.now, self.observed_less_mono_ms) }
+    }
+
+    pub fn step_date(&mut self, by_ms: i64) {
+        self.now.wall_ms = self.now.wall_ms.saturating_add_signed(by_ms);
     }
 
     /// The process stands still.

@@ -157,8 +157,8 @@ fn forgotten_devices_and_sites_leave_the_overview() {
     assert_eq!(cluster.cloud.health.things().count(), 1);
     assert_eq!(
         cluster.cloud.disk.keys().collect::<Vec<_>>(),
-        [b"health/state/ncloud"],
-        "its own row"
+        [&b"health/state/ncloud"[..], b"health/time"],
+        "its own rows"
     );
 }
 

@@ -9,13 +9,13 @@ const HOURS_3_MS: i64 = 3 * 3_600_000;
 #[test]
 fn a_hold_time_counts_no_step_no_downtime_and_no_freeze() {
     let disturbances: [fn(&mut Node); 5] = [
-        |node| step(node, HOURS_3_MS),
-        |node| step(node, -HOURS_3_MS),
+        |node| node.step_date(HOURS_3_MS),
+        |node| node.step_date(-HOURS_3_MS),
         |node| node.freeze(1_800),
         |node| node.restart(1_800),
         |node| {
             node.crash(0);
-            step(node, HOURS_3_MS);
+            node.step_date(HOURS_3_MS);
         },
     ];
     for (place, disturb) in disturbances.into_iter().enumerate() {
@@ -154,10 +154,6 @@ fn a_device_that_reports_in_time_costs_no_write() {
     report(&mut node);
     node.wait(600);
     assert_eq!(node.disk.keys().map(|key| String::from_utf8_lossy(key)).collect::<Vec<_>>(), NONE);
-}
-
-fn step(node: &mut Node, by_ms: i64) {
-    node.now.wall_ms = node.now.wall_ms.saturating_add_signed(by_ms);
 }
 
 /// A device with this limit that has sent so many reports, ten minutes apart.

@@ -13,6 +13,16 @@ use crate::output::{Paint, columns, one_line};
 /// Values of one device. `--json` has all of them.
 const READINGS_SHOWN: usize = 20;
 
+/// Follows a date that no trusted clock has confirmed.
+const UNCERTAIN: &str = " (uncertain)";
+
+/// The date of the node that has answered. The clock of this machine may differ from it.
+#[derive(Clone, Copy)]
+struct NodeDate {
+    now_ms: u64,
+    is_uncertain: bool,
+}
+
 /// The devices by their health, such as `1 down, 41 ok`.
 pub fn tally(page: &ThingPage) -> String {
     let HealthCounts { down, degraded, unknown, ok, paused } = page.counts;
@@ -55,15 +65,22 @@ pub fn verdict(device: &ThingDetail, paint: Paint) -> String {
         );
     }
     if let Some(node) = &device.thing.node {
-        let last = device.thing.last_message_ms.map_or("none known".to_owned(), ago);
+        let date = NodeDate::of(device.now_ms, device.time_uncertain);
+        let last = device.thing.last_message_ms.map_or("none known".to_owned(), |ms| date.ago(ms));
         let _ = writeln!(out, "node: {}, last message: {last}", one_line(node));
     }
     out
 }
 
 pub(super) fn table(things: &[Thing], page: &ThingPage, paint: Paint) -> String {
-    let notes =
+    let date = NodeDate::of(page.now_ms, page.time_uncertain);
+    let mut notes =
         page.notes.iter().fold(String::new(), |all, note| all + "note: " + &one_line(note) + "\n");
+    if date.is_uncertain && !things.is_empty() {
+        notes.push_str(
+            "note: The node's date is uncertain, so times from before its start may be wrong\n",
+        );
+    }
     if page.total == 0 && things.is_empty() {
         return "no devices; `outpost device add NAME` adds one, and `outpost fleet watch CLIENT` makes a client one\n".to_owned() + &notes;
     }
@@ -78,8 +95,8 @@ pub(super) fn table(things: &[Thing], page: &ThingPage, paint: Paint) -> String 
             }),
             thing.health.clone(),
             or_dash(thing.cause.as_deref()),
-            since(thing.since_ms),
-            or_dash(thing.last_message_ms.map(ago).as_deref()),
+            date.since(thing.since_ms),
+            or_dash(thing.last_message_ms.map(|ms| date.ago(ms)).as_deref()),
             or_dash(thing.node.as_deref()),
             one_line(
                 Some(&thing.text)
@@ -112,16 +129,17 @@ pub(super) fn csv(things: &[Thing]) -> String {
 
 pub(super) fn detail(device: &ThingDetail, paint: Paint) -> String {
     let thing = &device.thing;
+    let date = NodeDate::of(device.now_ms, device.time_uncertain);
     let mut rows: Vec<(String, String)> = Vec::new();
     let mut add = |name: &str, text: Option<String>| {
         rows.extend(text.map(|text| (name.to_lowercase(), text)))
     };
     add("name", thing.title.as_ref().map(|_| thing.name.clone()));
     for reading in device.readings.iter().take(READINGS_SHOWN) {
-        add("value", Some(value_text(&reading.value)));
+        add("value", Some(value_text(&reading.value, date)));
     }
     add("protocol", thing.protocol.clone());
-    add("last seen", device.last_seen_ms.map(ago));
+    add("last seen", device.last_seen_ms.map(|ms| date.ago(ms)));
     add(
         "interval",
         device.pace_s.map(|pace_s| format!("every {}", duration(pace_s.round() as u64))),
@@ -147,8 +165,8 @@ pub(super) fn detail(device: &ThingDetail, paint: Paint) -> String {
     );
     add("children", (device.children > 0).then(|| device.children.to_string()));
     add("given up", (!device.given_up.is_empty()).then(|| device.given_up.join(", ")));
-    add("paused until", thing.paused_until_ms.map(utc));
-    add("next repeat", device.next_attempt_ms.map(utc));
+    add("paused until", thing.paused_until_ms.map(|ms| date.marked(ms)));
+    add("next repeat", device.next_attempt_ms.map(|ms| date.marked(ms)));
     add("client ids", (!device.client_ids.is_empty()).then(|| device.client_ids.join(", ")));
     for value in &device.waiting {
         add(
@@ -169,14 +187,16 @@ pub(super) fn detail(device: &ThingDetail, paint: Paint) -> String {
             _ if event.gave_up => " (gave up)".to_owned(),
             attempt => format!(" (repeat {attempt})"),
         };
-        let line = format!("{}  {:<8}  {}{repeat}", utc(event.at_ms), event.health, event.text);
+        let mark = if event.time_uncertain { UNCERTAIN } else { "" };
+        let line =
+            format!("{}{mark}  {:<8}  {}{repeat}", utc(event.at_ms), event.health, event.text);
         let _ = writeln!(out, "{}", one_line(line.trim_end()));
     }
     out
 }
 
 /// Such as `t = 21.5 °C`, or `t is stale (it has expired); was 21.5 °C 3m ago`.
-fn value_text(one: &ThingValue) -> String {
+fn value_text(one: &ThingValue, date: NodeDate) -> String {
     let ThingValue { name, value, last_value, unit, state, quality, cause, time_ms, .. } = one;
     let value = last_value.as_ref().unwrap_or(value);
     let unit = unit.as_ref().map_or_default(|unit| format!(" {unit}"));
@@ -184,30 +204,57 @@ fn value_text(one: &ThingValue) -> String {
     let cause = cause.as_ref().map_or_default(|cause| format!(" ({cause})"));
     let how = match quality.as_str() {
         "good" => {
-            let is_old = |ms: &u64| now().wall_ms.saturating_sub(*ms) >= 60_000;
-            let age = time_ms.filter(is_old).map_or_default(|ms| format!(", {}", ago(ms)));
+            let is_old = |ms: &u64| date.now_ms.saturating_sub(*ms) >= 60_000;
+            let age = time_ms.filter(is_old).map_or_default(|ms| format!(", {}", date.ago(ms)));
             return format!("{name} = {value}{unit}{state}{age}");
         }
         "failed" => "has failed",
         _ => "is stale",
     };
-    let time = time_ms.map_or_default(|ms| format!(" {}", ago(ms)));
+    let time = time_ms.map_or_default(|ms| format!(" {}", date.ago(ms)));
     let was =
         if value.is_null() { String::new() } else { format!("; was {value}{unit}{state}{time}") };
     format!("{name} {how}{cause}{was}")
 }
 
-fn since(wall_ms: u64) -> String {
-    duration(now().wall_ms.saturating_sub(wall_ms) / 1_000)
-}
+impl NodeDate {
+    /// A node of the previous release does not tell its date.
+    fn of(now_ms: Option<u64>, is_uncertain: bool) -> Self {
+        Self { now_ms: now_ms.unwrap_or_else(|| now().wall_ms), is_uncertain }
+    }
 
-fn ago(wall_ms: u64) -> String {
-    format!("{} ago", since(wall_ms))
+    fn since(self, wall_ms: u64) -> String {
+        duration(self.now_ms.saturating_sub(wall_ms) / 1_000)
+    }
+
+    fn ago(self, wall_ms: u64) -> String {
+        format!("{} ago", self.since(wall_ms))
+    }
+
+    fn marked(self, wall_ms: u64) -> String {
+        utc(wall_ms) + if self.is_uncertain { UNCERTAIN } else { "" }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use outpost_api::features::things::ThingEvent;
+
     use super::*;
+
+    #[test]
+    fn ages_count_from_the_date_of_the_node_and_uncertain_dates_are_marked() {
+        let event = ThingEvent { at_ms: 1_000, time_uncertain: true, ..ThingEvent::default() };
+        let device = ThingDetail {
+            now_ms: Some(100_000),
+            last_seen_ms: Some(70_000),
+            events: vec![event],
+            ..ThingDetail::default()
+        };
+        let text = detail(&device, Paint::for_stdout());
+        assert!(text.contains(&format!("last seen      {} ago", duration(30))), "{text}");
+        assert!(text.contains("1970-01-01 00:00:01.000Z (uncertain)"), "{text}");
+    }
 
     #[test]
     fn a_hostile_name_stays_text_in_a_shell_and_in_a_spreadsheet() {

@@ -43,10 +43,17 @@ impl Supervisor {
                 "for_s is 1 to {PAUSE_S}, not {for_s}; leave it out for a pause without an end"
             )));
         }
+        let names = self.selected(names, condition, false).await?;
         let pause =
             json!([for_s.map(|for_s| self.shard.clock().date_ms() + for_s * 1_000), reason]);
-        let names = self.selected(names, condition, false).await?;
-        self.write_rows(names, &|name| vec![row(PAUSE, name, Some(&pause))]).await
+        let rows = |name: &str| vec![row(PAUSE, name, Some(&pause))];
+        let changed = self.write_rows(names.clone(), &rows).await?;
+        for name in &names {
+            let health = &mut *self.health();
+            let ids = [health.named(name), health.named_node(name)].map(|it| Some(it?.id));
+            ids.into_iter().flatten().for_each(|id| health.handle_own_pause(id));
+        }
+        Ok(changed)
     }
 
     pub(super) async fn resume(

@@ -11,6 +11,7 @@ use outpost_api::why::SourceExplanation;
 use outpost_health::{
     CHANGES_KEPT_MAX, Cause, Change, Kind, Source, change_rows, differences, duration,
 };
+use outpost_model::Date;
 use outpost_shadow::ShadowKey;
 use outpost_store::{Space, Store};
 use serde_json::json;
@@ -112,6 +113,8 @@ impl Supervisor {
         let topic = watches.of_thing(thing).find_map(|watch| watch.topic_of(&watched, &prefix));
         let detail = ThingDetail {
             thing: self.describe(thing),
+            now_ms: Some(health.date().unix_ms()),
+            time_uncertain: health.date().is_uncertain(),
             readings,
             facts: facts.map(|(name, text)| ThingFact { name: name.to_owned(), text }).collect(),
             verdict: thing.sentence(),
@@ -151,11 +154,12 @@ impl Supervisor {
             .store
             .upgrade()
             .and_then(|store| store.scan(Space::Meta, &prefix, &[], CHANGES_KEPT_MAX.into()).ok());
-        let mut changes: Vec<Change> =
-            rows.iter().flatten().filter_map(|(_, row)| Change::decode(row)).collect();
-        changes.sort_by_key(|change| change.at_ms);
-        let event = |change: Change| ThingEvent {
-            at_ms: change.at_ms,
+        let changes = rows.iter().flatten().filter_map(|(_, row)| Change::decode(row));
+        let mut changes: Vec<_> = changes.map(|it| (self.health().date_of(&it), it)).collect();
+        changes.sort_by_key(|(date, _)| date.unix_ms());
+        let event = |(date, change): (Date, Change)| ThingEvent {
+            at_ms: date.unix_ms(),
+            time_uncertain: date.is_uncertain(),
             health: change.verdict.state.word().to_owned(),
             was: change.was.word().to_owned(),
             cause: change.verdict.cause.map(Cause::word).map(str::to_owned),
@@ -173,7 +177,6 @@ fn add_facts<'a>(
     refusals: impl Iterator<Item = &'a Refusal>,
 ) {
     let mut facts = Vec::new();
-    let now_ms = clock::now().wall_ms;
     if let Some((client, link)) =
         client.and_then(|all| Some((&all.client, all.client.connection.as_ref()?)))
     {
@@ -183,8 +186,8 @@ fn add_facts<'a>(
         facts.push(("Address", link.address.clone()));
         let dropped: u64 = client.dropped.values().sum();
         facts.push(("Queue", format!("{} waiting, {dropped} dropped", client.queued)));
-        detail.last_seen_ms =
-            detail.last_seen_ms.max(Some(now_ms.saturating_sub(link.idle_s * 1_000)));
+        let seen_ms = detail.now_ms.map(|now_ms| now_ms.saturating_sub(link.idle_s * 1_000));
+        detail.last_seen_ms = detail.last_seen_ms.max(seen_ms);
     }
     facts.extend(detail.thing.firmware.clone().map(|version| ("Firmware", version)));
     if let Some(credential) = &detail.credential {
@@ -198,7 +201,7 @@ fn add_facts<'a>(
         .filter(|refusal| refusal.kind == "connect_refused")
         .max_by_key(|refusal| refusal.wall_ms);
     if let Some(Refusal { wall_ms, reason, detail, address, .. }) = refused {
-        let time = duration(now_ms.saturating_sub(*wall_ms));
+        let time = duration(clock::now().wall_ms.saturating_sub(*wall_ms));
         let from = address.as_deref().unwrap_or("an unknown address");
         let why = if detail.is_empty() { reason } else { detail };
         facts.push(("Refused login", format!("{time} ago from {from}: {why}")));

@@ -308,6 +308,8 @@ impl Supervisor {
         };
         ThingPage {
             node: self.name.clone(),
+            now_ms: Some(health.date().unix_ms()),
+            time_uncertain: health.date().is_uncertain(),
             total: census.devices.iter().sum(),
             counts: counts(census.devices),
             unsupervised: census.unsupervised,
@@ -352,7 +354,6 @@ impl Supervisor {
         let verdict = thing.verdict();
         let profile = thing.profile();
         let name_of = |thing: Option<Thing<'_>>| thing.map(|thing| thing.name().to_owned());
-        let pause = profile.pause.as_ref().filter(|_| verdict.cause == Some(Cause::Paused));
         api::Thing {
             name: thing.name().to_owned(),
             title: thing.title().map(str::to_owned),
@@ -370,7 +371,7 @@ impl Supervisor {
             folded: 0,
             attempt: thing.attempt(),
             gave_up: thing.has_given_up(),
-            paused_until_ms: pause.and_then(|pause| pause.until_ms),
+            paused_until_ms: thing.paused_until_ms(),
             roles: profile.roles.clone(),
             labels: profile.labels.clone(),
             firmware: thing.firmware().map(str::to_owned),
