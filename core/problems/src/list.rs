@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use outpost_api::cluster::ClusterStatus;
 use outpost_api::node::Health;
-use outpost_model::Now;
+use outpost_model::node_time::DateOffset;
+use outpost_model::{Now, Time};
 
 use crate::figures::{Counters, Figures};
 use crate::{Level, ListedProblem, parts, problem};
@@ -37,6 +38,8 @@ pub enum Change {
 pub struct OwnList {
     problems: Vec<ListedProblem>,
     counters: Counters,
+    /// As of the last update.
+    offset: Option<DateOffset>,
 }
 
 impl OwnList {
@@ -45,7 +48,11 @@ impl OwnList {
         &self.problems
     }
 
-    pub fn update(&mut self, facts: Facts<'_>, now: Now) -> Vec<Change> {
+    /// The facts have their starts by the wall clock of `now`, and the list has them by the date of `time`.
+    pub fn update(&mut self, facts: Facts<'_>, now: Now, time: Time) -> Vec<Change> {
+        let step_ms = self.offset.and_then(|before| time.offset().step_since_ms(before));
+        self.offset = Some(time.offset());
+        let date_ms = time.date.unix_ms();
         let mut all = parts::of_health(facts.health, facts.docs);
         // To a node that has left, all members only seem to be away.
         let cluster = facts.cluster.filter(|_| facts.health.status != "left");
@@ -60,8 +67,14 @@ impl OwnList {
         let mut changes = Vec::new();
         for one in &mut all {
             let before = self.problems.iter().find(|before| key(before) == key(one));
-            let since = before.and_then(|before| before.since_wall_ms).or(one.since_wall_ms);
-            one.since_wall_ms = Some(since.unwrap_or(now.wall_ms));
+            let listed_ms = before.and_then(|before| before.since_wall_ms);
+            let listed_ms = listed_ms.map(|ms| ms.saturating_add_signed(step_ms.unwrap_or(0)));
+            let new_ms = || {
+                let since_ms = one.since_wall_ms.unwrap_or(now.wall_ms).min(now.wall_ms);
+                let error_ms = date_ms.cast_signed() - now.wall_ms.cast_signed();
+                since_ms.saturating_add_signed(error_ms)
+            };
+            one.since_wall_ms = Some(listed_ms.unwrap_or_else(new_ms));
             changes.extend(before.is_none().then(|| Change::Began(one.clone())));
         }
         let before = std::mem::replace(&mut self.problems, all);
@@ -116,6 +129,11 @@ mod tests {
 
     /// Each problem as level, part, the first word of its cause, and its start in hours.
     fn at(list: &mut OwnList, hour: u64, figures: &Figures) -> Vec<String> {
+        at_time(list, Time::undisturbed(hour * HOUR_MS), figures)
+    }
+
+    /// The wall clock knows no correction.
+    fn at_time(list: &mut OwnList, time: Time, figures: &Figures) -> Vec<String> {
         let facts = Facts {
             health: &Health::default(),
             cluster: None,
@@ -124,7 +142,7 @@ mod tests {
             further: Vec::new(),
             docs: "",
         };
-        list.update(facts, Now { mono_ms: hour * HOUR_MS, wall_ms: hour * HOUR_MS });
+        list.update(facts, Now { mono_ms: time.mono_ms, wall_ms: time.mono_ms }, time);
         let line = |one: &ListedProblem| {
             let word = one.cause.split([' ', ';']).next().unwrap();
             format!("{:?} {} {word} {}", one.level, one.part, one.since_wall_ms.unwrap() / HOUR_MS)
@@ -169,6 +187,18 @@ mod tests {
         assert_eq!(at(list, 26, &dropped(2, 0)).len(), 1);
         assert_eq!(at(list, 27, &dropped(2, 0)), [""; 0]);
         assert_eq!(at(list, 28, &dropped(3, 0)), ["Warning dropped (queue_full) 1 28"]);
+    }
+
+    #[test]
+    fn a_start_has_the_date_of_the_node_and_follows_a_correction() {
+        let list = &mut OwnList::default();
+        let figures = Figures { deliveries_missing: 2, ..dropped(0, 0) };
+        let time = |hour, date_h| Time {
+            date: outpost_model::Date::new(date_h * HOUR_MS, false),
+            ..Time::undisturbed(hour * HOUR_MS)
+        };
+        assert_eq!(at_time(list, time(1, 500), &figures), ["Warning ledger the 500"]);
+        assert_eq!(at_time(list, time(3, 902), &figures), ["Warning ledger the 900"]);
     }
 
     #[test]

@@ -27,7 +27,7 @@ const SET_UP: [&str; 5] = ["node", "listen", "listener", "security", "cluster"];
 const OWN_DATA: &str = "data";
 const TEMPLATE: &str = include_str!("init/outpost.toml");
 /// 2025-01-01. An earlier clock has not been set, and certificates from it would be expired.
-const CLOCK_MS_MIN: u64 = 1_735_689_600_000;
+pub(crate) const CLOCK_MS_MIN: u64 = 1_735_689_600_000;
 
 /// Create a secure node: CA, server certificate, administrator, access rules and configuration
 ///

@@ -81,8 +81,9 @@ impl Sink {
         }
     }
 
-    /// Sends one message past the queue, on a connection of its own. The outer error: the sink is removed.
+    /// Sends one message with the present date past the queue, on a connection of its own. The outer error: the sink is removed.
     pub async fn try_message(&self, record: Record) -> Result<Result<(), Failure>, Error> {
+        let record = Record { wall_ms: self.host.now().wall_ms, ..record };
         Ok(Link::default().send(self, &*self.settings()?, &[record], false).await.map(drop))
     }
 

@@ -114,7 +114,7 @@ impl Add {
     }
 
     fn new_release(&self, files: Vec<File>) -> Result<(Envelope, Release), Failure> {
-        let signed_s = clock::now().wall_ms / 1_000;
+        let signed_s = signing_time_s(clock::now().wall_ms)?;
         let mut release = Release {
             name: self.name.clone().unwrap_or_default(),
             version: self.version.clone().unwrap_or_default(),
@@ -131,6 +131,18 @@ impl Add {
         release.check().map_err(Failure::new)?;
         Ok((Envelope::new(&release), release))
     }
+}
+
+/// A release has its date from the machine that signs it, which need not run a node.
+fn signing_time_s(wall_ms: u64) -> Result<u64, Failure> {
+    if wall_ms < crate::init::CLOCK_MS_MIN {
+        return Err(Failure::new(format!(
+            "this machine's clock shows {}, so the release would be expired at once; set the clock, \
+             or sign on another machine with --out and add that file with --release",
+            clock::utc(wall_ms)
+        )));
+    }
+    Ok(wall_ms / 1_000)
 }
 
 pub fn describe(paths: &[PathBuf]) -> Result<Vec<File>, Failure> {

@@ -4,7 +4,7 @@ use outpost_actors::ledger::{DropKind, DropReason};
 use outpost_api::Route;
 use outpost_api::features::rules::ListRules;
 use outpost_api::node::{CauseKind, Problem};
-use outpost_model::Now;
+use outpost_model::{Now, Time};
 use outpost_problems::{Drops, Facts, Figures, Level, OwnList, features, fleet, problem};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -44,7 +44,7 @@ impl Snapshot {
         };
         let mut list = OwnList::default();
         // A start that only the node knows becomes 0 here, and is left out.
-        list.update(facts, Now::default());
+        list.update(facts, Now::default(), Time::default());
         let dated = |finding: Finding| Finding {
             since_wall_ms: finding.since_wall_ms.filter(|ms| *ms > 0),
             ..finding

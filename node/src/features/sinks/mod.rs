@@ -30,7 +30,7 @@ use crate::health::certificates::Validity;
 use crate::http::BoxFuture;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
-use crate::system::clock::{self, CertificateClock};
+use crate::system::clock::CertificateClock;
 use crate::system::random;
 
 const ROLE: &str = "sink";
@@ -202,7 +202,7 @@ impl Host for DataThreadHandle {
     }
 
     fn now(&self) -> Now {
-        clock::now()
+        self.clock().time().dated_now()
     }
 
     fn random(&self) -> u32 {

@@ -27,7 +27,7 @@ use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, with
 use crate::http::intent::Intent;
 use crate::http::typed::{self, answer};
 use crate::registry::Registry;
-use crate::system::clock::{self, CertificateClock};
+use crate::system::clock::CertificateClock;
 use crate::system::random;
 
 /// Notifications of a cluster. The API refuses more.
@@ -185,7 +185,6 @@ async fn test(feature: Data<SinkFeature>, name: Path<String>) -> Reply {
     let record = Record {
         // A webhook may drop a message whose id it has had before.
         seq: random::random_u64() | 1 << 63,
-        wall_ms: clock::now().wall_ms,
         topic: ALARM_EVENTS.to_owned(),
         payload: json!({ "event": "device.test", "message": message }).to_string().into(),
         ..Record::default()

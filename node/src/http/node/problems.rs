@@ -75,6 +75,7 @@ impl NodeBackend {
         );
         let (stats, effects) = of_shard.ok().and_then(Result::ok).unzip();
         let now = clock::now();
+        let time = self.data_thread.clock().time();
         let effects = effects.unwrap_or_default();
         let mut further = of_effects(&effects, now);
         if self.features.iter().all(|it| it.name() != APPLICATION) {
@@ -97,7 +98,7 @@ impl NodeBackend {
             further,
             docs: crate::docs::BASE.trim_end_matches('/'),
         };
-        let changes = self.listing.list.lock().update(facts, now);
+        let changes = self.listing.list.lock().update(facts, now, time);
         changes.iter().for_each(log);
         let all = self.listing.last();
         let stop_alarms = all.iter().any(|one| {
