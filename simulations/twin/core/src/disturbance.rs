@@ -38,9 +38,11 @@ pub enum Disturbance {
     Ballast,
     /// The devices are spread over two members, and one member lacks the sink's section.
     Uneven,
+    /// A step of the hub's clock, and its correction. In some runs, a cut ends between the two.
+    WrongHubClock,
 }
 
-pub const DISTURBANCES: [(Disturbance, &str, Switch); 18] = [
+pub const DISTURBANCES: [(Disturbance, &str, Switch); 19] = [
     (Disturbance::Calm, "calm", On),
     (Disturbance::Restart, "restart", On),
     (Disturbance::PowerCut, "power-cut", On),
@@ -59,6 +61,11 @@ pub const DISTURBANCES: [(Disturbance, &str, Switch); 18] = [
     (Disturbance::Restore, "restore", Needs("a restored gateway waits for the state of its jobs")),
     (Disturbance::Ballast, "ballast", Needs("the state of a rule is never evicted")),
     (Disturbance::Uneven, "uneven", Needs("a sink belongs to the cluster")),
+    (
+        Disturbance::WrongHubClock,
+        "wrong-hub-clock",
+        Needs("a leaf takes no time that its hub doubts"),
+    ),
 ];
 
 impl Disturbance {

@@ -133,6 +133,7 @@ impl Plan {
             }
             D::StoppedClock => self.wrong_boot(long, -long.length(), dice),
             D::WrongClock => self.wrong_step(span, dice),
+            D::WrongHubClock => wrong_step_at_hub(long, dice),
             D::Move => one(CLOUD, pick(dice, &[Harm::Cut, Harm::PowerCut]), long),
             D::Replace => one(SITE, Harm::Replace, span),
             D::Restore => one(SITE, Harm::Restore, span),
@@ -155,7 +156,7 @@ impl Plan {
     }
 
     fn wrong_step(&self, span: Span, dice: &mut Dice) -> Vec<Fault> {
-        let size = pick(dice, &[2 * MINUTE, HOUR / 2, 3 * HOUR, 90 * DAY]) + draw(dice, 0, MINUTE);
+        let size = draw_step(dice);
         // Without timesyncd, a lone node cannot tell a wrong step forward from chrony's correction.
         let may_go_ahead = self.has_timesyncd || self.layout == Layout::Leaf;
         let by = if may_go_ahead && dice.below(2) == 0 { size } else { -size };
@@ -169,11 +170,25 @@ impl Plan {
     }
 }
 
+/// A leaf takes its hub's time at the beginning of a link, so a cut ends while the hub's clock is wrong.
+fn wrong_step_at_hub(span: Span, dice: &mut Dice) -> Vec<Fault> {
+    let by = draw_step(dice) * pick(dice, &[1, -1]);
+    let harm = Harm::WrongClock { by, is_set_right: true };
+    let cut = Span::lasting(span.from, 0).widened(20 * SECOND, 10 * SECOND);
+    let mut faults = vec![Fault { node: CLOUD, harm, span }];
+    faults.extend((dice.below(2) == 0).then_some(Fault { node: SITE, harm: Harm::Cut, span: cut }));
+    faults
+}
+
+fn draw_step(dice: &mut Dice) -> Ms {
+    pick(dice, &[2 * MINUTE, HOUR / 2, 3 * HOUR, 90 * DAY]) + draw(dice, 0, MINUTE)
+}
+
 fn layout_for(disturbance: Disturbance, dice: &mut Dice) -> Layout {
     use Disturbance as D;
     match disturbance {
         D::Calm | D::StoppedClock | D::OneConnection | D::Ballast => Layout::Lone,
-        D::Cut | D::Alike | D::Replace | D::Restore => Layout::Leaf,
+        D::Cut | D::Alike | D::Replace | D::Restore | D::WrongHubClock => Layout::Leaf,
         D::Members | D::Once | D::Balancer | D::Move | D::Uneven => Layout::Members,
         D::Restart | D::PowerCut | D::WrongClock | D::Freeze | D::Mixed => {
             pick(dice, &[Layout::Lone, Layout::Leaf, Layout::Leaf])

@@ -3,7 +3,7 @@
 use super::Case;
 use super::actions::{Due, Series, Timing};
 use crate::disturbance::Disturbance;
-use crate::plan::{Fault, Harm};
+use crate::plan::{Fault, Harm, SITE};
 use crate::record::STATUS_EVERY;
 use crate::time::{MINUTE, Ms, SECOND, Span};
 
@@ -113,14 +113,17 @@ impl Case<'_> {
         until
     }
 
+    /// Whether the site's own clock is wrong.
     pub(super) fn has_wrong_clock(&self, at: Ms) -> bool {
-        let is_wrong = |fault: &Fault| matches!(fault.harm, Harm::WrongClock { .. });
+        let is_wrong = |it: &Fault| it.node == SITE && matches!(it.harm, Harm::WrongClock { .. });
         self.plan.faults.iter().any(|fault| is_wrong(fault) && with_recovery(fault).has(at))
     }
 
     fn is_on_path(&self, series: &Series<'_>, fault: &Fault) -> bool {
         match fault.harm {
-            Harm::WrongClock { .. } => series.timing == Timing::Calendar,
+            Harm::WrongClock { .. } => {
+                series.timing == Timing::Calendar && (fault.node == SITE || !series.is_local)
+            }
             _ => self.plan.is_gap(fault) || !series.is_local,
         }
     }

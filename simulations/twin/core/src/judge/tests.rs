@@ -186,6 +186,16 @@ fn a_tick_fires_once() {
 }
 
 #[test]
+fn a_wrong_clock_at_the_hub_excuses_no_tick_at_the_site() {
+    let trial = Trial::of(Part::Ticks).silenced(names::DOSE_DAY);
+    let midnight = trial.world.midnight / SECOND;
+    let late = trial.signal(midnight + 30, names::DOSE_DAY, 1);
+    let wrong_clock = Harm::WrongClock { by: -HOUR, is_set_right: true };
+    late.clone().fault(SITE, wrong_clock, midnight - 5, midnight + 30).is_excused(Excuse::Delay);
+    late.fault(CLOUD, wrong_clock, midnight - 5, midnight + 30).fails(Flaw::Late);
+}
+
+#[test]
 fn alarms_have_the_sequence_and_the_times_of_the_world() {
     let trial = Trial::of(Part::Alarms);
     let changed = |change: fn(&mut Row)| trial.clone().changed(names::ALARMS, 0, change);
