@@ -59,6 +59,11 @@ pub trait PeerSink: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    /// The wall clock for a leaf that has no time source. 0: this node doubts its clock.
+    fn time_for_leaves_ms(&self) -> u64 {
+        crate::links::wall_ms()
+    }
+
     /// At a leaf: the first words on a connection.
     fn greeting(&self) -> Greeting {
         Greeting::default()

@@ -13,6 +13,7 @@ impl Shard {
     /// The time of the node. The driver calls the shard at every beat, because a longer gap counts as a freeze.
     pub fn time(&mut self, now: Now) -> Time {
         self.set_now(now);
+        self.look_at_wall_clock();
         self.clocks.node_time(self.now)
     }
 

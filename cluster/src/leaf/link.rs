@@ -206,8 +206,7 @@ async fn welcome(
         return Err(format!("hub {hub} is full with {max} leaves (cluster.leaves_max)").into());
     }
     connection.set_send_window(SEND_WINDOW_BYTES);
-    let wall_ms = crate::links::wall_ms();
-    let welcome = Welcome::new(&row, &greeting, wall_ms);
+    let welcome = Welcome::new(&row, &greeting, context.sink.time_for_leaves_ms());
     let answer = serde_json::to_vec(&welcome).expect("texts and numbers");
     let is_large = welcome.row.share.is_large();
     let send = async {

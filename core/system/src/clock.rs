@@ -78,6 +78,13 @@ impl Clock {
         let confirmed = self.0.lock().confirmed?;
         Some(confirmed.at(now().mono_ms).date.unix_ms())
     }
+
+    /// The wall clock, unless it contradicts the last confirmation.
+    pub fn undoubted_wall_ms(&self) -> Option<u64> {
+        let wall_ms = now().wall_ms;
+        let agrees = |confirmed_ms: u64| confirmed_ms.abs_diff(wall_ms) <= HUB_TOLERANCE_MS;
+        self.confirmed_ms().is_none_or(agrees).then_some(wall_ms)
+    }
 }
 
 /// The monotonic clock and the wall clock. The wall clock has no correction, except that a leaf may follow its hub.
@@ -117,7 +124,7 @@ pub fn wall_us() -> u64 {
 }
 
 /// At a leaf: takes the time from the hub, if this machine's clock differs and nothing keeps it right. The machine's clock is not
-/// set. 0 comes from a hub of an earlier release.
+/// set. 0 comes from a hub that doubts its own clock.
 pub fn follow_hub(hub_ms: u64) {
     let off_ms = (machine_us() / 1_000).abs_diff(hub_ms);
     // A later time is that of no hub, and would overflow as microseconds.
@@ -222,9 +229,11 @@ mod tests {
         let at = |date_ms| Time { mono_ms, date: Date::new(date_ms, false), ..Time::default() };
         clock.publish(at(9_000_000), Basis::Own);
         assert_eq!(clock.confirmed_ms(), None);
+        assert!(clock.undoubted_wall_ms().is_some());
         clock.publish(at(5_000_000), Basis::Hub);
         clock.publish(at(1_000), Basis::None);
         assert!((5_000_000..5_060_000).contains(&clock.confirmed_ms().unwrap()));
+        assert_eq!(clock.undoubted_wall_ms(), None);
     }
 
     #[test]

@@ -469,6 +469,10 @@ impl PeerSink for NodeSink {
         Box::pin(self.admin.take(id, greeting))
     }
 
+    fn time_for_leaves_ms(&self) -> u64 {
+        self.data_thread.clock().undoubted_wall_ms().unwrap_or(0)
+    }
+
     fn greeting(&self) -> Greeting {
         self.admin.follower().greeting()
     }

@@ -62,6 +62,14 @@ impl Shard {
         }
     }
 
+    /// A node that makes no stamps would otherwise take its first setting at once, and never take a later one.
+    pub(crate) fn look_at_wall_clock(&mut self) {
+        let now = self.clocks.wall_now(self.now);
+        let announced_ms = self.clocks.stamps().announced_ms(now);
+        self.clocks.stamps_mut().observe_wall_clock(now);
+        announce_leap(announced_ms, &mut self.events, self.now, &self.clocks);
+    }
+
     pub(crate) fn set_stamps_back(&mut self) {
         let now = self.clocks.wall_now(self.now);
         let announced_ms = self.clocks.stamps().announced_ms(now);
@@ -140,14 +148,14 @@ pub(crate) fn offer_wall_clock(
     }
 }
 
-/// A clock that was set forward counts once a peer agrees with it. The links have begun with the former time, so the
+/// A setting counts once a peer agrees with it, or after a minute. The links have begun with the former time, so the
 /// peers would take this node's clock for wrong until the next link.
 fn announce_leap(before_ms: u64, events: &mut Events, now: Now, clocks: &Clocks) {
     let after_ms = clocks.stamps().announced_ms(clocks.wall_now(now));
     let by_ms = after_ms.abs_diff(before_ms);
     if before_ms > 0 && by_ms > SKEW_LIMIT_MS {
         let text = format!(
-            "a peer agrees with the clock that was set by {} s; the links begin again",
+            "the clock that was set by {} s counts now; the links begin again",
             by_ms / 1_000
         );
         events.log(LogLevel::Info, text);
