@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use outpost_actors::shard::{DrainPhase, FeedEntry, FeedSpec, NodeView, NodesView};
 use outpost_model::node_time::DateOffset;
@@ -16,6 +17,9 @@ use crate::{Commit, Program, RULE_FEEDS, Settings, lineage};
 
 /// Interval at which the waits of the choice, and the start of a drain, are noticed.
 const LOOK_EVERY_MS: u64 = 250;
+
+/// Less unobserved time is the difference of two readings, and no freeze.
+const JITTER: Duration = Duration::from_secs(1);
 
 /// The other nodes, as the last round has seen them.
 #[derive(Debug, Default)]
@@ -34,6 +38,8 @@ pub(crate) struct Cluster {
     pub first_look_ms: Option<u64>,
     /// Of that date, and of those in the links.
     date_offset: Option<DateOffset>,
+    /// The time of the last round.
+    last_round: Option<Time>,
     /// The time at which the roles are chosen again, by the monotonic clock.
     pub due_ms: Option<u64>,
     /// A rule runs once or names nodes, so each round needs the view.
@@ -72,6 +78,7 @@ impl Cluster {
 
     pub fn observe(&mut self, view: Option<NodesView>, time: Time) {
         self.follow_step(time.offset());
+        self.follow_freeze(time);
         if let Some(view) = &view {
             self.observe_links(view, time.date.unix_ms());
         }
@@ -188,6 +195,15 @@ impl Cluster {
         let links = self.links.values_mut().chain(self.sites.values_mut());
         for ms in links.map(|link| &mut link.since_ms).chain(&mut self.first_look_ms) {
             *ms = ms.saturating_add_signed(by_ms);
+        }
+    }
+
+    /// The other nodes have kept their messages during a freeze of this one, so each link counts as new.
+    fn follow_freeze(&mut self, time: Time) {
+        let Some(before) = self.last_round.replace(time) else { return };
+        if (time.stamp - before.stamp).saturating_sub(time.observed - before.observed) > JITTER {
+            let links = self.links.values_mut().chain(self.sites.values_mut());
+            links.filter(|link| link.is_up).for_each(|link| link.since_ms = time.date.unix_ms());
         }
     }
 
