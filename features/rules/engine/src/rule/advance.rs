@@ -57,7 +57,7 @@ impl Turn<'_, '_> {
             return false;
         }
         self.program.plan.end_step(&mut self.rule.state, step);
-        self.rule.timers.follow(step);
+        self.rule.timers.follow(step, time.date.is_uncertain());
         self.rule.progress.follow_step(by_ms);
         self.rule.date_offset = Some(time.offset());
         true

@@ -1,7 +1,7 @@
 //! The ticks of a rule's timers. They fall on multiples of their period, and each fires once, whatever the date does.
 //!
 //! A tick fires only if it lies after the start of the timer, and half a period after the last one. A step of the date moves
-//! both of these times with it.
+//! both of these times with it. After a step to an uncertain date, the next tick waits for a whole period.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +31,8 @@ struct Timer {
     began_ms: u64,
     /// The date just after the last step.
     stepped_ms: u64,
+    /// The least time from the last tick to the next one.
+    rest_ms: u64,
     next_ms: u64,
 }
 
@@ -72,6 +74,7 @@ impl Timers {
                 period_ms: *period_ms,
                 began_ms: now_ms,
                 stepped_ms: 0,
+                rest_ms: period_ms / 2,
                 next_ms,
             });
         }
@@ -79,10 +82,11 @@ impl Timers {
     }
 
     /// The last tick by the new date is due, because it may have been skipped.
-    pub fn follow(&mut self, step: Step) {
+    pub fn follow(&mut self, step: Step, is_uncertain: bool) {
         for timer in &mut self.running {
             timer.began_ms = timer.began_ms.saturating_add_signed(step.by_ms);
             timer.stepped_ms = step.after_ms();
+            timer.rest_ms = if is_uncertain { timer.period_ms } else { timer.period_ms / 2 };
             timer.next_ms = step.after_ms() / timer.period_ms * timer.period_ms;
         }
         self.fired_ms.values_mut().for_each(|ms| *ms = step.moved_ms(*ms));
@@ -96,7 +100,7 @@ impl Timers {
     pub fn poll(&mut self, index: usize, topic: &str, date_ms: u64) -> Option<Tick> {
         let timer = self.running.get_mut(index).filter(|timer| timer.next_ms <= date_ms)?;
         let tick_ms = date_ms / timer.period_ms * timer.period_ms;
-        let is_rested = |fired_ms: &u64| tick_ms >= fired_ms + timer.period_ms / 2;
+        let is_rested = |fired_ms: &u64| tick_ms >= fired_ms + timer.rest_ms;
         if tick_ms > timer.began_ms && self.fired_ms.get(topic).is_none_or(is_rested) {
             return Some(Tick { at_ms: tick_ms, due_ms: tick_ms.max(timer.stepped_ms) });
         }
@@ -108,6 +112,7 @@ impl Timers {
     pub fn fire(&mut self, index: usize, topic: &str, tick_ms: u64) -> Option<(Vec<u8>, Vec<u8>)> {
         let timer = self.running.get_mut(index)?;
         timer.next_ms = tick_ms + timer.period_ms;
+        timer.rest_ms = timer.period_ms / 2;
         self.fired_ms.insert(topic.to_owned(), tick_ms);
         let row = || ([ROWS, topic.as_bytes()].concat(), tick_ms.to_be_bytes().to_vec());
         (timer.period_ms >= STORED_PERIOD_MS_MIN).then(row)
@@ -148,6 +153,21 @@ mod tests {
     }
 
     #[test]
+    fn a_step_to_an_uncertain_date_never_shortens_a_period() {
+        let hours_between = |is_uncertain| {
+            let mut node = Node::start(MIDNIGHT_H - 1, false, Vec::new());
+            node.wait(2);
+            node.is_uncertain = is_uncertain;
+            node.step(-18);
+            (2..48).find(|_| {
+                node.wait(1);
+                node.ticks.len() == 2
+            })
+        };
+        assert_eq!([false, true].map(hours_between), [Some(18), Some(42)]);
+    }
+
+    #[test]
     fn a_boot_with_an_earlier_clock_does_not_repeat_the_last_tick() {
         let mut before = Node::start(MIDNIGHT_H - 1, false, Vec::new());
         before.wait(2);
@@ -171,6 +191,7 @@ mod tests {
         timers: Timers,
         date_ms: u64,
         started_ms: u64,
+        is_uncertain: bool,
         ticks: Vec<u64>,
         rows: Vec<(Vec<u8>, Vec<u8>)>,
     }
@@ -185,7 +206,7 @@ mod tests {
                 Date::new(date_ms, is_uncertain),
                 date_ms,
             );
-            Self { timers, date_ms, started_ms: date_ms, ticks: Vec::new(), rows }
+            Self { timers, date_ms, started_ms: date_ms, is_uncertain, ticks: Vec::new(), rows }
         }
 
         fn wait(&mut self, hours: u64) {
@@ -197,7 +218,8 @@ mod tests {
 
         fn step(&mut self, by_h: i64) {
             let by_ms = by_h * HOUR_MS as i64;
-            self.timers.follow(Step { at_ms: self.date_ms, by_ms, started_ms: self.started_ms });
+            let step = Step { at_ms: self.date_ms, by_ms, started_ms: self.started_ms };
+            self.timers.follow(step, self.is_uncertain);
             self.date_ms = self.date_ms.saturating_add_signed(by_ms);
             self.started_ms = self.started_ms.saturating_add_signed(by_ms);
             self.look();
