@@ -35,6 +35,23 @@ impl Pace {
         self.add_packed(pack(gap_ms))
     }
 
+    /// Like [`Self::add`], for a gap that spans a pause of the node, which has observed `silent_ms` of it. A device that has been
+    /// regular, and returns on its beat, has kept that beat meanwhile. Otherwise each pause would delay the learning.
+    pub fn add_over_pause(&mut self, gap_ms: Ms, silent_ms: Ms) -> bool {
+        if self.is_learned() || self.len < STORED_EVERY_GAPS {
+            return false;
+        }
+        let known = self.gaps[..self.len.into()].iter().map(|gap| unpack(*gap));
+        let period_ms = (known.clone().sum::<Ms>() / Ms::from(self.len)).max(1);
+        let periods = (gap_ms + period_ms / 2) / period_ms;
+        let mut errors = known.map(|gap| gap - period_ms).chain([gap_ms - periods * period_ms]);
+        if silent_ms > period_ms * 5 / 2 || errors.any(|ms| ms.abs() * 10 > period_ms) {
+            return false;
+        }
+        let count = periods.min(GAPS as Ms - Ms::from(self.len));
+        (0..count).fold(false, |is_due, _| self.add(period_ms) | is_due)
+    }
+
     pub fn is_learned(&self) -> bool {
         usize::from(self.len) == GAPS
     }
@@ -131,6 +148,20 @@ mod tests {
         assert_eq!(limit_s(&gaps), Some(61.0));
         gaps[9] = 320.0;
         assert_eq!(limit_s(&gaps), Some(480.0));
+    }
+
+    #[test]
+    fn a_pause_counts_only_for_a_regular_sender_that_returns_on_its_beat() {
+        let limit_ms = |gaps_s: [Ms; 4], gap_s: Ms, silent_s: Ms| {
+            let mut pace = Pace::default();
+            gaps_s.iter().for_each(|gap| _ = pace.add(gap * 1_000));
+            assert_eq!(pace.add_over_pause(gap_s * 1_000, silent_s * 1_000), pace.is_learned());
+            pace.beat().map(|beat| beat.limit_ms)
+        };
+        assert_eq!(limit_ms([10; 4], 120, 14), Some(61_000));
+        assert_eq!(limit_ms([10; 4], 124, 14), None);
+        assert_eq!(limit_ms([10; 4], 120, 40), None);
+        assert_eq!(limit_ms([7, 13, 10, 10], 120, 14), None);
     }
 
     #[test]

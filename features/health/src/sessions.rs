@@ -262,9 +262,14 @@ impl Health {
             && entry.burst > 0
             && entry.sessions > 0
             && at - entry.changed < floor_ms;
-        let counts = gap_ms >= SAME_REPORT_MS && !entry.is(UNHEARD) && !is_in_nap;
-        let has_learned = counts && entry.pace.add(gap_ms);
         let was_held = entry.is(UNHEARD);
+        let has_learned = if gap_ms < SAME_REPORT_MS || is_in_nap {
+            false
+        } else if was_held {
+            entry.pace.add_over_pause(gap_ms, at - entry.silence_from)
+        } else {
+            entry.pace.add(gap_ms)
+        };
         entry.heard = entry.heard.max(at);
         entry.silence_from = entry.heard.max(paused_from.unwrap_or(at));
         entry.burst = entry.burst.saturating_add(1);
