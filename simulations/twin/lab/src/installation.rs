@@ -64,10 +64,17 @@ pub fn hardware(world: &World, gateway: SocketAddr) -> String {
             // A heartbeat would repeat a value, with the time of the heartbeat.
             text += "timestamps = true\nheartbeat_s = 0\n";
         }
+        if id == plant::PUMP && is_pump_held(world) {
+            text += "safe = { run = 0 }\n";
+        }
         for (name, address) in registers {
-            let is_output =
-                matches!(*name, "minute" | "day" | "run" | "heater" | "by_poll" | "by_value");
-            let register = format!("{{ address = {address}, writable = {is_output} }}");
+            let access = match *name {
+                "run" | "heater" => ", writable = true",
+                // These registers count a pulse, and read as 0.
+                "minute" | "day" | "by_poll" | "by_value" => ", write_only = true",
+                _ => "",
+            };
+            let register = format!("{{ address = {address}{access} }}");
             let _ = writeln!(text, "settings.registers.{name} = {register}");
         }
     };
@@ -152,7 +159,11 @@ pub fn rules(world: &World, plan: &Plan) -> Vec<(&'static str, Value)> {
             FROM "$events/device_poll/oven" WHERE changed(values.temperature > 80)"#;
         rules.switch(names::RULE_FAN, Place::Plant, names::FAN, sql);
     }
-    if has_pump(world) {
+    if has_pump(world) && is_pump_held(world) {
+        let sql = r#"SELECT VALUE CASE WHEN wired('valve/open') = 0 OR wired('tank/level') > 90 THEN 0
+            WHEN wired('pump/demand') = 1 THEN 1 END FROM "$timer/1s""#;
+        rules.add(names::RULE_START, Place::Plant, sql, &json!({"hold": {"output": names::PUMP}}));
+    } else if has_pump(world) {
         let sql = r#"SELECT 1 AS command FROM "$events/device_poll/pump"
             WHERE values.demand = 1 AND shadow('site:valve').reported.open = 1"#;
         rules.switch(names::RULE_START, Place::Plant, names::PUMP, sql);
@@ -183,18 +194,18 @@ struct Rules<'a> {
 impl Rules<'_> {
     /// A rule whose results go to the sink.
     fn report(&mut self, name: &'static str, place: Place, sql: &str) {
-        self.add(name, place, sql, &json!({"topic": names::results_of(name)}));
+        self.add(name, place, sql, &json!({"publish": {"topic": names::results_of(name)}}));
     }
 
     /// A rule that writes its `command` to an output.
     fn switch(&mut self, name: &'static str, place: Place, output: &str, sql: &str) {
         let publish = json!({"topic": format!("hw/{output}/set"), "payload": "${command}"});
-        self.add(name, place, sql, &publish);
+        self.add(name, place, sql, &json!({"publish": publish}));
     }
 
-    fn add(&mut self, name: &'static str, place: Place, sql: &str, publish: &Value) {
+    fn add(&mut self, name: &'static str, place: Place, sql: &str, action: &Value) {
         let dialect = if sql.contains("FROM \"") { "emqx" } else { "aws" };
-        let mut rule = json!({"sql": sql, "dialect": dialect, "actions": [{"publish": publish}]});
+        let mut rule = json!({"sql": sql, "dialect": dialect, "actions": [action]});
         match (self.plan.layout, place) {
             (Layout::Leaf, Place::Plant | Place::Site) => rule["sites"] = json!([SITE]),
             (Layout::Members, Place::Plant) => rule["nodes"] = json!([SITE]),
@@ -203,6 +214,11 @@ impl Rules<'_> {
         }
         self.all.push((name, rule));
     }
+}
+
+/// Each second seed holds the pump. The others start and stop it with single commands.
+fn is_pump_held(world: &World) -> bool {
+    world.seed % 2 == 1
 }
 
 fn has_pump(world: &World) -> bool {
