@@ -101,6 +101,11 @@ impl DeviceTopics {
         !self.0.is_empty() && topic.rsplit_once('/').is_some_and(is_owned)
     }
 
+    /// Whether only a device publishes on a topic: a value, a status, or the outcomes of commands.
+    pub fn is_owned(&self, topic: &str) -> bool {
+        self.contains(topic) || topic.strip_suffix("/result").is_some_and(|of| self.contains(of))
+    }
+
     pub fn is_command(&self, topic: &str) -> bool {
         topic.strip_suffix("/set").is_some_and(|to| self.0.contains_key(to) || self.contains(to))
     }

@@ -18,6 +18,12 @@ pub const WIRED_TEXT_CONTENT: &str = "text/x.wired-text";
 /// The content type of the objects that rules make of the records of polls.
 pub const POLL_CONTENT: &str = "application/x.wired+json";
 
+/// The content type of the outcome of a command to a wired device.
+pub const OUTCOME_CONTENT: &str = "application/x.outcome+json";
+
+/// The user property of a command that names the rule which has sent it.
+pub const RULE_PROPERTY: &str = "outpost-rule";
+
 pub fn content_type(message: &Message) -> Option<&str> {
     message.properties.as_ref()?.content_type.as_deref()
 }

@@ -55,6 +55,8 @@ pub struct DeviceConfig {
     pub debounce_ms: u32,
     /// The safe state of an output.
     pub initial: bool,
+    /// The safe values of outputs by resource, each as a command or as `keep`.
+    pub safe: BTreeMap<String, serde_json::Value>,
     pub topic_prefix: String,
     /// See [`crate::port::PortKind`]. Empty for none.
     pub port: String,
@@ -93,6 +95,7 @@ impl Default for DeviceConfig {
             bias: Bias::AsIs,
             debounce_ms: 10,
             initial: false,
+            safe: BTreeMap::new(),
             topic_prefix: "hw".into(),
             port: String::new(),
             address: None,
@@ -221,6 +224,11 @@ impl DeviceConfig {
         self.topic(resource) + "/set"
     }
 
+    /// The topic of the outcomes of those commands.
+    pub fn result_topic(&self, resource: &str) -> String {
+        self.topic(resource) + "/result"
+    }
+
     /// A key of `settings`; `None` when it is left out.
     pub fn setting<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, String> {
         let value = self.settings.get(key).map(T::deserialize).transpose();
@@ -261,6 +269,7 @@ impl DeviceConfig {
         if !resources.is_empty() {
             let names: Vec<_> = resources.iter().map(|resource| &*resource.name).collect();
             self.deadband.keys().try_for_each(|key| check_known("deadband", key, &names))?;
+            crate::device::check_safe(&resources, self, spec)?;
             self.check_on_start(spec, &resources).map_err(|why| format!("on_start: {why}"))?;
         }
         Ok(Checked { spec: *spec, address, resources })
@@ -377,6 +386,8 @@ mod tests {
             ("driver='led'\non_start='blnk 1000'", "blink <20 to"),
             ("driver='servo'\nboard='simulated'\non_start='left'", "on_start: expected a"),
             ("driver='led'\nport='/dev/gpiochip1'", "takes chip instead of port"),
+            ("driver='relay'\nsafe.state='pulse 5'", "safe.state: state is off or on"),
+            ("driver='relay'\nsafe.stat='off'", "safe.stat: the device takes commands on: state"),
             ("driver='servo'", "/sys/class/pwm/pwmchip0"),
         ] {
             let config = read(&format!("[[device]]\nname='a'\n{keys}")).expect("readable");

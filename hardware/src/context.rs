@@ -1,13 +1,15 @@
 //! The parts that all devices and ports of a node share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
+use outpost_peripherals::plant::Holder;
 use tokio::sync::broadcast;
 
+use crate::device::OutputsRow;
 use crate::{Boards, Event, Policy, SharedBus};
 
 /// Events that may wait for an exporter. Lower: a burst of readings makes exporters start again; higher: 100 bytes each.
@@ -25,7 +27,15 @@ pub(crate) struct Context {
     pub counters: Counters,
     /// The newest totals by `device/resource`. They outlive the devices, and the store lags behind them.
     pub totals: parking_lot::Mutex<BTreeMap<String, i64>>,
+    /// The newest state of the outputs of each device, which outlives the device in the same way.
+    pub outputs: parking_lot::Mutex<BTreeMap<String, OutputsRow>>,
+    /// By device and resource. `None` until the rules are read.
+    pub holders: parking_lot::Mutex<Option<BTreeMap<String, Holders>>>,
+    /// The rules whose last command a pin has lost.
+    pub resets: parking_lot::Mutex<BTreeSet<String>>,
 }
+
+pub(crate) type Holders = BTreeMap<String, Holder>;
 
 #[derive(Default)]
 pub(crate) struct Counters {
@@ -33,10 +43,23 @@ pub(crate) struct Counters {
     pub edges_dropped: AtomicU64,
     pub readings_dropped: AtomicU64,
     pub unsafe_stops: AtomicU64,
+    pub hold_troubles: AtomicU64,
+    /// Commands by the word of their outcome.
+    pub outcomes: parking_lot::Mutex<BTreeMap<&'static str, u64>>,
     pub modbus: parking_lot::Mutex<outpost_modbus::Counts>,
 }
 
+impl Counters {
+    pub fn count_outcome(&self, word: &'static str) {
+        *self.outcomes.lock().entry(word).or_default() += 1;
+    }
+}
+
 impl Context {
+    pub fn holders_of(&self, device: &str) -> Option<Holders> {
+        Some(self.holders.lock().as_ref()?.get(device).cloned().unwrap_or_default())
+    }
+
     pub fn now_ms(&self) -> u64 {
         self.epoch.elapsed().as_millis() as u64
     }

@@ -2,12 +2,16 @@
 //!
 //! The device outlives its driver and its port. No driver runs under its lock, so a status never waits for hardware.
 
+mod holds;
 mod inbox;
 mod outbox;
+mod outcomes;
+mod outputs;
 mod polls;
 mod texts;
 mod topics;
 mod totals;
+mod values;
 mod wishes;
 
 use std::collections::VecDeque;
@@ -25,10 +29,15 @@ use crate::owner::Waker;
 use crate::port::address::Address;
 use crate::{DeviceState, DeviceStatus, DriverSpec, Handover, Readings};
 pub use inbox::COMMANDS_WAITING_MAX;
-pub(crate) use inbox::Command;
 use outbox::Outbox;
+pub(crate) use outcomes::Command;
+use outcomes::Outcomes;
+use outputs::Outputs;
+pub(crate) use outputs::Row as OutputsRow;
+use polls::PollPace;
 pub use texts::text_resources;
 use topics::Topics;
+pub(crate) use values::check_safe;
 use wishes::Wishes;
 pub use wishes::{Fate, Wish};
 
@@ -54,6 +63,11 @@ struct Inner {
     /// Wakes the owner of the port, while the device has one.
     owner: Option<Arc<Waker>>,
     is_retired: bool,
+    /// The held outputs go to their safe values, because the device is about to stop.
+    is_ending: bool,
+    /// The time of the driver's last successful call.
+    answered_ms: u64,
+    pace: PollPace,
     /// Only the connection has ended, so the next start of the driver is none for the device.
     is_resuming: bool,
     attempts: u64,
@@ -65,6 +79,8 @@ struct Inner {
     problem: Option<String>,
     handover: Handover,
     commands: VecDeque<Command>,
+    outcomes: Outcomes,
+    outputs: Outputs,
     wishes: Wishes,
     edges: Vec<Edge>,
     topics: Topics,
@@ -81,6 +97,9 @@ impl Device {
             hung: Arc::default(),
             owner: None,
             is_retired: false,
+            is_ending: false,
+            answered_ms: 0,
+            pace: PollPace::default(),
             is_resuming: false,
             attempts: 0,
             failures: 0,
@@ -89,9 +108,11 @@ impl Device {
             problem: None,
             handover: Handover::default(),
             commands: VecDeque::new(),
+            outcomes: Outcomes::default(),
+            outputs: Outputs::default(),
             wishes: Wishes::default(),
             edges: Vec::new(),
-            topics: Topics::new(resources, config),
+            topics: Topics::new(resources, config, &spec),
             outbox: Outbox::default(),
             unstored_since_ms: None,
         });
@@ -123,7 +144,23 @@ impl Device {
             commands_waiting: inner.commands.len(),
             resources: inner.topics.values(),
             readings: inner.topics.readings(),
+            outputs: self.output_states(inner),
+            slow_polls: inner.pace.slow().filter(|_| inner.health.is_online()),
         }
+    }
+
+    pub fn is_online(&self) -> bool {
+        self.inner.lock().health.is_online()
+    }
+
+    /// Follows the time, at each tick of the supervisor.
+    pub fn review(&self) {
+        let inner = &mut *self.inner.lock();
+        self.open_outputs(inner);
+        self.expire_waiting(inner);
+        self.review_outcomes(inner);
+        self.follow_holders(inner);
+        self.review_holds(inner);
     }
 
     pub fn state(&self) -> DeviceState {
@@ -166,7 +203,9 @@ impl Device {
     pub fn release(&self) -> bool {
         let mut inner = self.inner.lock();
         inner.wake();
-        inner.hung_threads() < HUNG_THREADS_MAX && inner.health.release(self.context.now_ms())
+        let now_ms = self.context.now_ms();
+        inner.hung_threads() < HUNG_THREADS_MAX
+            && (Self::clear_failures(&mut inner) | inner.health.release(now_ms))
     }
 
     pub fn handle_attempt(&self) {
@@ -179,10 +218,14 @@ impl Device {
     /// Publishes the result of a successful call. After an error nothing was published.
     pub fn handle_readings(&self, readings: Readings, has_answered: bool) -> Result<(), String> {
         let inner = &mut *self.inner.lock();
-        inner.wishes.handle_readings(&readings);
+        inner.answered_ms = self.context.now_ms();
+        self.show_holds(inner, &readings);
+        let read_back = inner.outcomes.awaited(&readings);
         let values = inner.topics.check(readings)?;
         inner.health.handle_success(has_answered || !values.is_empty());
         self.publish_values(inner, values);
+        // After the values, so that a sender who has its result also has the new value.
+        self.read_back(inner, &read_back);
         if inner.warned.take().is_some() {
             info!(device = self.config.name, "device works again");
         }

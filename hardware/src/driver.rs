@@ -217,6 +217,8 @@ pub enum Outcome {
     Written { resource: String, expected: Option<Value> },
     /// A queued command was not carried out.
     Rejected(String),
+    /// A queued command was sent, and the device may have carried it out.
+    Unconfirmed(String),
     /// The device stays with the protocol until the fifth failure in a row.
     Failed(String),
     /// A failure that pauses the device at once, because each attempt delays its neighbours.

@@ -26,6 +26,7 @@ mod kernel;
 mod listen;
 pub mod modbus;
 mod owner;
+mod plant;
 pub mod port;
 pub mod reference;
 pub mod resource;
@@ -46,7 +47,7 @@ pub use device::{COMMANDS_WAITING_MAX, Fate, Wish, text_resources};
 pub use driver::{Driver, DriverError, Handover, OpenDevice, Readings};
 pub use port::{Port, PortKind};
 pub use resource::{Report, Resource, Value, ValueType};
-pub use status::{DeviceState, DeviceStatus, Event};
+pub use status::{DeviceState, DeviceStatus, Event, OutputStatus};
 pub use supervisor::{Hardware, Policy, Probe, STOPPED};
 
 /// The facts by which a receiver weighs a value that is published only on change.
@@ -79,6 +80,17 @@ pub trait Bus: Send + Sync + 'static {
         } else {
             self.publish_number(topic, payload, true)
         }
+    }
+
+    /// Publishes the outcome of a command, with the correlation data of that command.
+    fn publish_result(
+        &self,
+        topic: &str,
+        payload: Bytes,
+        correlation: Option<Bytes>,
+    ) -> Result<(), BusFull> {
+        let _ = correlation;
+        self.publish(topic, payload, false)
     }
 
     /// The number of messages below this root that were taken and then refused, since the last call.
@@ -119,15 +131,32 @@ pub trait Bus: Send + Sync + 'static {
         let _ = (name, total);
         Ok(())
     }
+
+    /// The row with the state of a device's outputs, as it was last stored.
+    fn outputs(&self, device: &str) -> Result<Option<Vec<u8>>, String> {
+        let _ = device;
+        Ok(None)
+    }
+
+    /// Stores or deletes that row. Never waits. After [`BusFull`] the device tries again.
+    fn store_outputs(&self, device: &str, row: Option<Vec<u8>>) -> Result<(), BusFull> {
+        let _ = (device, row);
+        Ok(())
+    }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BusMessage {
     pub topic: String,
     pub payload: Bytes,
     /// Time since the message was published. `u64::MAX` when that is not known.
     pub age_ms: u64,
     pub is_retained: bool,
+    /// The rule whose result the message is.
+    pub rule: Option<String>,
+    pub correlation: Option<Bytes>,
+    /// The reason why the device must not carry out the command.
+    pub refusal: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -249,7 +249,10 @@ fn outcome(event: Event) -> Outcome {
             values.into_iter().map(|(name, one)| (name, value(one))).collect(),
         )),
         Event::Invalid { register, cause } => Outcome::Invalid { resource: register, cause },
-        Event::WriteFailed { register, cause } => Outcome::Rejected(format!("{register}: {cause}")),
+        Event::WriteFailed { register, cause, may_have_acted } => {
+            let outcome = if may_have_acted { Outcome::Unconfirmed } else { Outcome::Rejected };
+            outcome(format!("{register}: {cause}"))
+        }
         Event::Written { register, expected } => {
             Outcome::Written { resource: register, expected: expected.map(value) }
         }
@@ -259,7 +262,7 @@ fn outcome(event: Event) -> Outcome {
     }
 }
 
-fn value(value: outpost_modbus::Value) -> Value {
+pub(crate) fn value(value: outpost_modbus::Value) -> Value {
     match value {
         outpost_modbus::Value::Bool(is) => Value::Bool(is),
         outpost_modbus::Value::Integer(number) => Value::Integer(number),

@@ -85,8 +85,8 @@ impl Roster {
             // Only a panic ends a listener.
             listener.take_if(|task| task.is_finished());
             listener.get_or_insert_with(|| tokio::spawn(Arc::clone(device).listen()));
+            device.review();
             device.flush();
-            device.review_wishes();
             if !device.has_owner() && device.due_ms().is_some_and(|due_ms| due_ms <= now_ms) {
                 waiting.entry(device.address.clone()).or_default().push(Arc::clone(device));
             }

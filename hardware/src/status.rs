@@ -29,6 +29,25 @@ pub struct DeviceStatus {
     pub resources: Vec<(Resource, Option<Value>)>,
     /// The newest reading of each of the resources, whatever the dead-band has published.
     pub readings: Vec<Reading>,
+    /// The outputs that a rule holds, or whose last command has failed.
+    pub outputs: Vec<OutputStatus>,
+    /// The time between two polls and the wanted one, in milliseconds, while the port cannot keep the interval.
+    pub slow_polls: Option<(u64, u64)>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct OutputStatus {
+    /// Empty for a short command that names no resource.
+    pub resource: String,
+    /// The rule that holds the output.
+    pub holder: Option<String>,
+    /// The value of that rule, or the safe one.
+    pub wanted: Option<Value>,
+    /// The reason why the node leaves the output alone.
+    pub hand: Option<String>,
+    pub problem: Option<String>,
+    /// No person has chosen the problem.
+    pub is_failure: bool,
 }
 
 impl DeviceStatus {

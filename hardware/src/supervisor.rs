@@ -24,6 +24,10 @@ use crate::{Boards, ConfigError, DeviceStatus, Drivers, Event, HardwareConfig, S
 /// Lower: the neighbours of that driver stay on; higher: a stuck driver delays the end of the node.
 const STOP_WAIT: Duration = Duration::from_secs(7);
 
+/// Time [`Hardware::stop`] first gives held outputs to reach their safe values. It covers one lost frame. Lower: a machine may run
+/// on without its node; higher: a dead unit delays the end of the node.
+const HOLDS_STOP_WAIT: Duration = Duration::from_secs(4);
+
 /// Exit reason of a supervisor stopped by [`Hardware::stop`]. Any other end is a failure.
 pub const STOPPED: &str = "stop";
 
@@ -33,7 +37,7 @@ pub type Probe = Arc<dyn Fn() + Send + Sync>;
 /// The devices of a node. The handle survives restarts of their supervisor.
 #[derive(Clone)]
 pub struct Hardware {
-    context: Arc<Context>,
+    pub(crate) context: Arc<Context>,
     drivers: Arc<Drivers>,
     roster: Arc<Mutex<Roster>>,
     probe: Option<Probe>,
@@ -59,6 +63,9 @@ impl Hardware {
             events: OnceLock::new(),
             counters: Counters::default(),
             totals: Mutex::default(),
+            outputs: Mutex::default(),
+            holders: Mutex::default(),
+            resets: Mutex::default(),
         });
         let roster = Arc::new(Mutex::new(Roster::new(Arc::clone(&context))));
         let drivers = Arc::new(drivers.clone());
@@ -116,7 +123,7 @@ impl Hardware {
 
     /// Queues a command, like a message on the resource's `set` topic.
     pub fn command(&self, device: &str, resource: &str, payload: &[u8]) -> Result<(), String> {
-        self.device_named(device)?.command(Some(resource), payload, 0)
+        self.device_named(device)?.command(resource, payload)
     }
 
     /// Queues a command that was published `age_ms` ago: all its payloads, each for the resource beside it, or none of them.
@@ -129,9 +136,13 @@ impl Hardware {
         self.device_named(device)?.command_all(values, age_ms)
     }
 
-    fn device_named(&self, name: &str) -> Result<Arc<Device>, String> {
+    pub(crate) fn find_device(&self, is_it: impl Fn(&Device) -> bool) -> Option<Arc<Device>> {
+        self.roster.lock().devices().find(|device| is_it(device)).cloned()
+    }
+
+    pub(crate) fn device_named(&self, name: &str) -> Result<Arc<Device>, String> {
         let found = self.roster.lock().get(name).cloned();
-        found.ok_or_else(|| format!("there is no device {name:?}"))
+        found.ok_or_else(|| format!("there is no device {name:.64?}"))
     }
 
     /// Queues a value of `desired`. The value is written once, and the result follows its outcome.
@@ -142,20 +153,29 @@ impl Hardware {
 
     /// Whether a topic is one on which only a device publishes.
     pub fn owns_topic(&self, topic: &str) -> bool {
-        let device = topic.rsplit_once('/').filter(|(_, level)| *level != "set");
-        device.and_then(|(device, _)| device.rsplit_once('/')).is_some_and(|(prefix, name)| {
-            self.roster.lock().get(name).is_some_and(|device| device.config.topic_prefix == prefix)
-        })
+        let is_value = |topic: &str| {
+            let device = topic.rsplit_once('/').filter(|(_, level)| *level != "set");
+            device.and_then(|(device, _)| device.rsplit_once('/')).is_some_and(|(prefix, name)| {
+                self.device_named(name).is_ok_and(|device| device.config.topic_prefix == prefix)
+            })
+        };
+        is_value(topic) || topic.strip_suffix("/result").is_some_and(is_value)
     }
 
-    /// Ends the pause, quarantine or back-off of a device. `false` when it was not waiting.
+    /// Publishes the availability and the values of a device again.
+    pub fn publish_again(&self, device: &str) {
+        self.device_named(device).iter().for_each(|device| device.publish_again());
+    }
+
+    /// Ends the pause, quarantine or back-off of a device, and forgets its failed commands. `false` when it had none of these.
     pub fn release(&self, device: &str) -> bool {
         self.roster.lock().get(device).is_some_and(|device| device.release())
     }
 
-    /// Stops all devices; outputs return to their initial state.
+    /// Stops all devices. Held outputs get their safe value, and pins return to their initial state.
     pub async fn stop(&self) {
         let devices: Vec<_> = self.roster.lock().devices().cloned().collect();
+        end_holds(&devices).await;
         devices.iter().for_each(|device| device.retire());
         if let Some(supervisor) = self.supervisor() {
             let _ = supervisor.stop_and_wait(Some(STOPPED.to_owned()), None).await; // it may be down
@@ -181,10 +201,34 @@ impl Hardware {
     }
 }
 
+async fn end_holds(devices: &[Arc<Device>]) {
+    devices.iter().for_each(|device| device.end_holds());
+    let began = Instant::now();
+    let is_unsafe = |device: &Arc<Device>| !device.unsafe_outputs().is_empty();
+    while devices.iter().any(is_unsafe) && began.elapsed() < HOLDS_STOP_WAIT {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    for device in devices.iter().filter(|device| is_unsafe(device)) {
+        device
+            .report_unsafe(&format!("no confirmation for {}", device.unsafe_outputs().join(", ")));
+    }
+}
+
 impl Observe for Hardware {
     fn observe(&self, meter: &mut dyn Meter) {
-        let Counters { commands_rejected, edges_dropped, readings_dropped, unsafe_stops, modbus } =
-            &self.context.counters;
+        let Counters {
+            commands_rejected,
+            edges_dropped,
+            readings_dropped,
+            unsafe_stops,
+            hold_troubles,
+            outcomes,
+            modbus,
+        } = &self.context.counters;
+        let count = |word| (word, outcomes.lock().get(word).copied().unwrap_or(0));
+        let by_outcome = ["done", "refused", "unconfirmed"].map(count);
+        meter.set_by("hardware.commands_total", "outcome", by_outcome);
+        meter.set("hardware.hold_troubles_total", hold_troubles.load(Relaxed));
         meter.set("hardware.commands_rejected_total", commands_rejected.load(Relaxed));
         meter.set("hardware.edges_dropped_total", edges_dropped.load(Relaxed));
         meter.set("hardware.readings_dropped_total", readings_dropped.load(Relaxed));

@@ -24,6 +24,7 @@ use outpost_api::features::sites::SiteItem;
 use outpost_devices::{Removal, Scope};
 use outpost_flow::shedding::Steps;
 use outpost_model::Meter;
+use outpost_peripherals::plant::{NoPlant, Plant};
 use outpost_problems::ListedProblem;
 use outpost_security::api::Policy;
 use outpost_store::disk::DiskStore;
@@ -119,6 +120,27 @@ pub struct WiredDevice {
 
 /// Lists the wired devices of a configuration. The call may read files.
 pub type WiredDevices = fn(&Config) -> Vec<WiredDevice>;
+
+/// The running wired devices of this node, for its rules.
+pub trait WiredPlant: Send + Sync {
+    fn plant(&self) -> &dyn Plant;
+
+    /// Whether another member has a wired device for this topic.
+    fn is_elsewhere(&self, _topic: &str) -> bool {
+        false
+    }
+
+    /// The present `reported` of a thing that is a wired device of this node. A value without a good reading is null.
+    fn reported(&self, _thing: &str) -> Option<serde_json::Map<String, serde_json::Value>> {
+        None
+    }
+}
+
+impl WiredPlant for NoPlant {
+    fn plant(&self) -> &dyn Plant {
+        self
+    }
+}
 
 /// Converts `desired`, `reported` or `delta` of a shadow.
 pub type ShadowForm = fn(&serde_json::Value) -> serde_json::Value;

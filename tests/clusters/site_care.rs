@@ -20,6 +20,7 @@ pub fn add_sections(config: &mut Config, text: &str) {
     fs::write(&file, text).expect("written");
     let sources = Sources { file: Some(file.path().to_owned()), ..Sources::default() };
     let more = Config::load_and_warn(&sources).unwrap_or_else(|why| panic!("{why}")).0;
+    config.hardware = more.hardware;
     config.history = more.history;
     config.sink = more.sink;
     config.watch = more.watch;
@@ -145,7 +146,7 @@ async fn a_site_is_examined_restarted_and_set_up_from_the_cloud_and_takes_back_a
     assert!(refused.stdout.contains("cluster.allow_push"), "{refused:?}");
     let lamp =
         "[[hardware.device]]\nname = 'lamp'\ndriver = 'led'\nboard = 'simulated'\nline = 17\n";
-    let pushed = push(&format!("shadows.strict = true\n{lamp}")).await;
+    let pushed = push(&format!("shadows.strict = true\nlimits.retained_max = 777\n{lamp}")).await;
     assert_eq!(pushed.code, Some(0), "{pushed:?}");
     assert_eq!(ok(api, "restart --site site-7").await, "site-7 restarts\n");
     let has_lamp = async || {
@@ -165,9 +166,9 @@ async fn a_site_is_examined_restarted_and_set_up_from_the_cloud_and_takes_back_a
     let states = ["applied", "rejected"].map(|state| shown.matches(state).count());
     assert!(states[0] == 1 && states[1] > 0, "the other push has no fault: {shown}");
     let hardware = async || http::get(hub.http(), "/api/v1/cluster/hardware?node=site-7").await;
-    until("the lamp is gone", async || hardware().await.1["devices"] == json!([])).await;
+    until("the lamp stays", async || hardware().await.1["devices"][0]["name"] == "lamp").await;
     let kept = fs::read_to_string(config.node.data_dir.join("pushed.toml")).expect("a copy");
-    assert_eq!(kept, "[shadows]\nstrict = true\n");
+    assert!(kept.contains("strict = true") && !kept.contains("retained_max"), "{kept}");
     running.terminate().await;
 }
 

@@ -22,7 +22,7 @@ guides! {
     monitoring packaging proxy readme refused_clients renewal rollouts secure_node service shadow_history shadows sites
     console stolen_node three_nodes tracing upgrade
     drivers dtls mqtt_sn heartbeats lwm2m
-    commissioning edgex exporters modbus
+    commissioning control edgex exporters modbus
     modules fleet_settings
     sinks kafka
     history

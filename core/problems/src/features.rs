@@ -29,6 +29,20 @@ pub fn failed_rules(all: Vec<(String, (u32, u32), String)>) -> Vec<ListedProblem
     shortened(all.into_iter().map(describe).collect(), "further rules that fail", "outpost rule ls")
 }
 
+/// Takes each rule that names a wired resource which its node lacks, with the cause.
+pub fn stray_rules(all: Vec<(String, String)>) -> Vec<ListedProblem> {
+    let remedy =
+        "`outpost hardware ls` has the names; correct the rule or its node with `outpost rule set`";
+    let describe = |(name, cause): (String, String)| {
+        problem(Level::Warning, "rules", format!("outputs of rule {name}"), cause, remedy)
+    };
+    shortened(
+        all.into_iter().map(describe).collect(),
+        "further rules without their devices",
+        remedy,
+    )
+}
+
 /// Takes the names that belong to a device, and also to a user or a person.
 pub fn hidden_devices(names: &[String]) -> Vec<ListedProblem> {
     let remedy = "add the device under another name, and remove this one with `outpost device rm`; or remove the person";

@@ -14,6 +14,8 @@ pub enum Fact {
     Wired { bus: Option<String>, wire: Wire, cause: String },
     /// The newest reading of each resource of a wired device, whose topics are `topic` and one more level.
     Polled { topic: String, samples: Vec<Sample> },
+    /// The first output of a wired device that lacks its value, with the cause.
+    Outputs { failure: Option<String> },
     /// The wired device is no longer in the configuration.
     Unwired,
     /// The version that an update protocol has stated, and the reason why the latest update has failed.
@@ -55,6 +57,7 @@ impl Health {
                 self.wires.insert(topic, id);
                 self.take_poll(id, &samples);
             }
+            (Fact::Outputs { failure }, Some(id)) => self.handle_outputs(id, failure),
             (Fact::Unwired, Some(id)) => self.unwire(id),
             (Fact::Update { version, failure }, known) => {
                 let is_told = version.is_some() || failure.is_some();
@@ -80,6 +83,7 @@ impl Health {
 
     pub(crate) fn unwire(&mut self, id: Id) {
         self.wires.retain(|_, wired| *wired != id);
+        self.failed_outputs.remove(&id);
         self.release(id);
         self.set_source(id, Source::Hardware, false);
     }

@@ -69,6 +69,8 @@ pub struct Health {
     pub(crate) wishes: BTreeMap<Id, Wishes>,
     /// The waits from rows, until all shadows are read.
     pub(crate) restored_waits: BTreeMap<Id, Vec<Wait>>,
+    /// The wired devices that are stuck because of an output.
+    pub(crate) failed_outputs: BTreeSet<Id>,
     /// All shadows were read since the start.
     pub(crate) has_shadows: bool,
     pub(crate) outages: BTreeMap<Id, Outage>,
@@ -138,6 +140,7 @@ impl Health {
             notes: BTreeMap::new(),
             wishes: BTreeMap::new(),
             restored_waits: BTreeMap::new(),
+            failed_outputs: BTreeSet::new(),
             has_shadows: false,
             outages: BTreeMap::new(),
             buses: BTreeMap::new(),

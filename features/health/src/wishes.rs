@@ -1,4 +1,5 @@
-//! Desired values that a device has not applied, and the time that it has had for them.
+//! Desired values that a device has not applied, and the time that it has had for them. A failed output of a wired device counts
+//! as such a value at once.
 
 use minicbor::{Decode, Encode};
 use serde_json::Value;
@@ -127,7 +128,7 @@ impl Health {
         self.store_waits(id);
         if !is_wished {
             self.wishes.remove(&id);
-            self.clear_fault(id, Cause::Stuck);
+            self.clear_stuck(id);
         }
         self.touch(id);
     }
@@ -156,9 +157,25 @@ impl Health {
         self.has_shadows = true;
         std::mem::take(&mut self.restored_waits).into_keys().for_each(|id| self.mark_dirty(id));
         for id in 0..self.slots() {
-            if !self.at(id).is(WISHED) {
-                self.clear_fault(id, Cause::Stuck);
+            // The driver of a wired device tells about its outputs.
+            if !self.at(id).is(WISHED) && self.at(id).protocol != Some(Protocol::Hardware) {
+                self.clear_stuck(id);
             }
+        }
+    }
+
+    pub(crate) fn handle_outputs(&mut self, id: Id, failure: Option<String>) {
+        if let Some(failure) = failure {
+            self.failed_outputs.insert(id);
+            return self.set_fault(id, Cause::Stuck, &failure);
+        }
+        self.failed_outputs.remove(&id);
+        if self.at(id).is(WISHED) { self.touch(id) } else { self.clear_stuck(id) }
+    }
+
+    fn clear_stuck(&mut self, id: Id) {
+        if !self.failed_outputs.contains(&id) {
+            self.clear_fault(id, Cause::Stuck);
         }
     }
 
@@ -206,7 +223,7 @@ impl Health {
         if left_ms <= 0 {
             return self.set_fault(id, Cause::Stuck, &text);
         }
-        self.clear_fault(id, Cause::Stuck);
+        self.clear_stuck(id);
         if self.at(id).is_connected() {
             self.wake_by(id, self.now + left_ms.min(part_left_ms));
         }

@@ -87,6 +87,9 @@ impl Thing<'_> {
             Cause::Flapping => {
                 "Check its signal and its power, and that no other device uses its client id."
             }
+            Cause::Stuck if is_wired => {
+                "Check the machine. `outpost hardware ls` shows its outputs and their causes."
+            }
             Cause::Stuck => "Send the desired values again, or withdraw them.",
             Cause::UpdateFailed => {
                 "Look at its report in the rollout, and retry the update or roll back."

@@ -65,6 +65,8 @@ pub enum Event {
     WriteFailed {
         register: String,
         cause: String,
+        /// The write was sent, and the unit has neither confirmed nor rejected it.
+        may_have_acted: bool,
     },
     Failed(Failure),
     /// A poll has ended. The last reads of the registers in `missed` had no answer.
@@ -303,21 +305,22 @@ impl Polled {
             }
         };
         self.failures = self.failures.saturating_add(1);
-        // No waiting write may take effect long after its command.
-        for write in std::mem::take(&mut self.writes) {
-            events.push(
-                self.write_failed(
-                    &write,
-                    "the device failed while the write was waiting".to_owned(),
-                ),
-            );
+        // The writes behind an unconfirmed one may depend on it. After a missed read they wait, until they expire.
+        for write in self.writes.drain(..if self.job == Job::Write { self.writes.len() } else { 0 })
+        {
+            events.push(Event::WriteFailed {
+                register: self.registers[write.register].name.clone(),
+                cause: "the device failed while the write was waiting".to_owned(),
+                may_have_acted: false,
+            });
         }
         events.push(Event::Failed(failure));
         events
     }
 
     fn write_failed(&self, write: &Write, cause: String) -> Event {
-        Event::WriteFailed { register: self.registers[write.register].name.clone(), cause }
+        let register = self.registers[write.register].name.clone();
+        Event::WriteFailed { register, cause, may_have_acted: false }
     }
 
     fn write_request(&self) -> Request {
@@ -488,7 +491,12 @@ impl Polled {
         match outcome {
             Ok(_) => [Event::Values(Vec::new())].into_iter().chain(self.written(&write)).collect(),
             Err(failure) => {
-                vec![self.write_failed(&write, format!("the write was not confirmed: {failure}"))]
+                let was_sent = matches!(write.step, WriteStep::Words(Patch { kept: None, .. }));
+                vec![Event::WriteFailed {
+                    register: self.registers[write.register].name.clone(),
+                    cause: format!("the write was not confirmed: {failure}"),
+                    may_have_acted: was_sent && !is_rejection(*failure),
+                }]
             }
         }
     }

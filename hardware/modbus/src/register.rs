@@ -351,6 +351,17 @@ impl Register {
         }
     }
 
+    /// The reading of a register that has taken a value or label. `None`: the value itself is the best guess, because writes have
+    /// a scale of their own, the unit has the scale, or the words are no valid reading.
+    pub fn reading_of(&self, text: &str) -> Result<Option<Value>, String> {
+        if self.scale_register.is_some() {
+            return Ok(None);
+        }
+        let Patch { words, .. } = self.encode(text)?;
+        let is_plain = self.write_scale.is_none() && words.len() == usize::from(self.count());
+        Ok(is_plain.then(|| self.decode(&words).ok()).flatten())
+    }
+
     /// The words for a value or label. A value that the register cannot hold is rejected, never cut.
     pub(crate) fn encode(&self, text: &str) -> Result<Patch, String> {
         if let Some(scale) = self.write_scale {

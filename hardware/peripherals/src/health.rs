@@ -17,6 +17,10 @@ pub const DEVICE_FAILURES_MAX: u32 = 5;
 /// Longest wait between two attempts to connect. Lower: more traffic to a dead host; higher: its devices return late.
 pub const RECONNECT_MS_MAX: u64 = 5_000;
 
+/// The longest time between two attempts on a paused or disconnected device that a rule needs, or whose output must become safe.
+/// Lower: a dead unit delays its neighbours; higher: a unit that returns is without control for longer.
+pub const CONTROL_RETRY_MS_MAX: u64 = 5_000;
+
 #[derive(Debug, Clone)]
 pub struct Policy {
     /// The wait after a first failure, and the period in which missing ports and hung calls are noticed.
@@ -90,6 +94,10 @@ pub struct Health {
     state: DeviceState,
     is_online: bool,
     due_ms: u64,
+    /// The earliest time for [`Health::try_soon`].
+    early_from_ms: u64,
+    /// The attempts on a waiting device since its last answer.
+    early_attempts: u32,
     failures: u32,
     reconnects: u32,
     crashes: RestartState,
@@ -104,6 +112,8 @@ impl Health {
             state: DeviceState::Starting,
             is_online: false,
             due_ms: 0,
+            early_from_ms: 0,
+            early_attempts: 0,
             failures: 0,
             reconnects: 0,
             cause: None,
@@ -131,6 +141,12 @@ impl Health {
     /// The driver is about to be opened.
     pub fn handle_attempt(&mut self, now_ms: u64) {
         self.crashes.release(now_ms);
+        if self.is_waiting() {
+            let wait_ms =
+                exponential_ms(self.policy.retry_ms, CONTROL_RETRY_MS_MAX, self.early_attempts);
+            self.early_from_ms = now_ms + wait_ms;
+            self.early_attempts = self.early_attempts.saturating_add(1);
+        }
         self.state = match self.state {
             DeviceState::Starting | DeviceState::Disconnected => DeviceState::Starting,
             _ => DeviceState::Restarting,
@@ -145,6 +161,7 @@ impl Health {
         if has_answered {
             self.failures = 0;
             self.reconnects = 0;
+            self.early_attempts = 0;
         }
     }
 
@@ -194,6 +211,18 @@ impl Health {
     /// Ends a wait by an operator's request. `false`: the device was not waiting.
     pub fn release(&mut self, now_ms: u64) -> bool {
         std::mem::take(&mut self.due_ms) > now_ms
+    }
+
+    /// Shortens a pause, because a rule needs the device or an output must become safe. `false`: the device is quarantined or stopped.
+    pub fn try_soon(&mut self, now_ms: u64) -> bool {
+        if self.is_waiting() {
+            self.due_ms = self.due_ms.min(now_ms.max(self.early_from_ms));
+        }
+        self.is_waiting() || self.state.takes_commands()
+    }
+
+    fn is_waiting(&self) -> bool {
+        matches!(self.state, DeviceState::Paused | DeviceState::Disconnected)
     }
 
     fn count_failures(&mut self, count: u32) -> (DeviceState, u64) {
@@ -255,6 +284,17 @@ mod tests {
         health.handle_fault(Fault::Unplugged, "gone", health.due_ms() - 1);
         assert_eq!(health.state(), Quarantined);
         assert_eq!(attempt(&mut health, Fault::Crash), (Quarantined, 2_000));
+    }
+
+    #[test]
+    fn control_ends_a_pause_at_once_and_backs_off_to_five_seconds() {
+        let mut health = running();
+        attempt(&mut health, Fault::Pause);
+        for due_ms in [100, 350, 850, 1_850, 3_850, 7_850, 12_850] {
+            assert!(health.try_soon(100));
+            assert_eq!(health.due_ms(), due_ms);
+            assert_eq!(attempt(&mut health, Fault::Failure), (Paused, 60_000));
+        }
     }
 
     #[test]

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tracing::warn;
 
-use super::{Device, Inner, Wish};
+use super::outcomes::{Command, Order, Outcome, Sender};
+use super::{Device, Inner};
+use crate::BusMessage;
 use crate::board::{Edge, Edges};
 use crate::driver::COMMAND_BYTES_MAX;
-use crate::{BusMessage, Value};
 
 /// Single commands that may wait for one driver. A further one replaces the oldest, which counts in
 /// `outpost_hardware_commands_rejected_total`. Lower: bursts lose commands; higher: a slow device lags behind.
@@ -29,17 +30,10 @@ const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(20);
 
 const EXPIRED: &str = "the command is older than command_expiry_s";
 
+const BEFORE_START: &str = "the retained command is from before the device's start";
+
 const UNKNOWN_AGE: &str =
     "the command has waited for an unknown time, so it counts as older than command_expiry_s";
-
-pub(crate) struct Command {
-    pub resource: String,
-    pub value: Value,
-    pub expires_ms: u64,
-    pub wish: Option<Arc<Wish>>,
-    /// The value belongs to a set, such as a recipe, and does not count against [`COMMANDS_WAITING_MAX`].
-    pub is_of_set: bool,
-}
 
 impl Device {
     /// Subscribes at once. The future passes commands on, also over restarts of the broker.
@@ -59,7 +53,7 @@ impl Device {
                 } else {
                     tokio::time::sleep(RESUBSCRIBE_PAUSE).await;
                     [unnamed, named] = subscribe();
-                    self.inner.lock().topics.publish_again();
+                    self.publish_again();
                 }
             }
         }
@@ -70,66 +64,76 @@ impl Device {
         if message.payload.is_empty() {
             return;
         }
-        let lifetime_ms = self.context.now_ms().saturating_sub(self.created_ms);
-        if message.is_retained && (lifetime_ms + 1..self.expiry_ms()).contains(&message.age_ms) {
-            let why = "the retained command is from before the device's start";
-            return self.reject_in(&mut self.inner.lock(), why);
-        }
-        let resource = message.topic.rsplit('/').nth(1).filter(|_| is_named);
-        let _ = self.command(resource, &message.payload, message.age_ms); // published on `error`
-    }
-
-    fn expiry_ms(&self) -> u64 {
-        self.config.command_expiry_s.saturating_mul(1_000)
-    }
-
-    /// Queues a command. Without a name, it goes to the only writable resource.
-    pub fn command(
-        &self,
-        resource: Option<&str>,
-        payload: &[u8],
-        age_ms: u64,
-    ) -> Result<(), String> {
         let inner = &mut *self.inner.lock();
-        let command = self.admit(inner, resource, payload, age_ms);
-        let command = command.inspect_err(|why| self.reject_in(inner, why))?;
-        inner.wishes.replace(&command.resource);
-        self.queue(inner, command);
-        Ok(())
+        let lifetime_ms = self.context.now_ms().saturating_sub(self.created_ms);
+        // Each start gets the retained commands again. They were sent to an earlier device, and have had their outcome.
+        if message.is_retained && message.age_ms > lifetime_ms {
+            let why = self.check_age(message.age_ms).err();
+            return self.count_rejection(inner, why.unwrap_or(BEFORE_START));
+        }
+        let named = message.topic.rsplit('/').nth(1).filter(|_| is_named);
+        let only = || inner.topics.writable(None).ok().map(|resource| &*resource.name);
+        let sender = message.rule.clone().map_or(Sender::Client, Sender::Rule);
+        let order = Order {
+            correlation: message.correlation.clone(),
+            ..Order::new(named.or_else(only).unwrap_or_default(), &message.payload, sender)
+        };
+        if let Some(why) = &message.refusal {
+            return self.reject(inner, &order, None, why);
+        }
+        if let Ok(command) = self.admit_or_reject(inner, &order, &message.payload, message.age_ms) {
+            self.queue(inner, command);
+        }
+    }
+
+    /// The time that a command of this age has left.
+    fn check_age(&self, age_ms: u64) -> Result<u64, &'static str> {
+        let too_old = if age_ms == u64::MAX { UNKNOWN_AGE } else { EXPIRED };
+        self.config.command_expiry_s.saturating_mul(1_000).checked_sub(age_ms).ok_or(too_old)
+    }
+
+    /// Queues the command of a client.
+    pub fn command(&self, resource: &str, payload: &[u8]) -> Result<(), String> {
+        let inner = &mut *self.inner.lock();
+        let order = Order::new(resource, payload, Sender::Client);
+        self.admit_or_reject(inner, &order, payload, 0).map(|command| self.queue(inner, command))
     }
 
     /// Queues all payloads, each for the resource beside it, or none of them.
     pub fn command_all(&self, values: &[(String, String)], age_ms: u64) -> Result<(), String> {
         let inner = &mut *self.inner.lock();
-        let commands = self.admit_all(inner, values, age_ms);
-        for command in commands.inspect_err(|why| self.reject_in(inner, why))? {
-            inner.wishes.replace(&command.resource);
-            self.queue(inner, Command { is_of_set: values.len() > 1, ..command });
-        }
-        Ok(())
-    }
-
-    fn admit_all(
-        &self,
-        inner: &Inner,
-        values: &[(String, String)],
-        age_ms: u64,
-    ) -> Result<Vec<Command>, String> {
+        let order = |(resource, payload): &(String, String)| {
+            Order::new(resource, payload.as_bytes(), Sender::Client)
+        };
+        let admit = |inner: &mut Inner, value: &(String, String)| {
+            self.admit(inner, order(value), value.1.as_bytes(), age_ms)
+        };
         let count = values.len();
         let waiting = inner.commands.len();
-        if count + waiting > VALUES_WAITING_MAX {
-            return Err(format!(
-                "none of the {count} values was written: {waiting} wait already, and {VALUES_WAITING_MAX} may (VALUES_WAITING_MAX); send fewer at a time"
-            ));
-        }
-        let admit = |(resource, payload): &(String, String)| {
-            self.admit(inner, Some(resource), payload.as_bytes(), age_ms)
+        let commands = if count + waiting > VALUES_WAITING_MAX {
+            Err(format!(
+                "{waiting} wait already, and {VALUES_WAITING_MAX} may (VALUES_WAITING_MAX); send fewer at a time"
+            ))
+        } else {
+            values.iter().map(|value| admit(inner, value)).collect::<Result<Vec<_>, _>>()
         };
-        let commands: Result<Vec<_>, _> = values.iter().map(admit).collect();
-        commands.map_err(|why| match count {
-            1 => why,
-            _ => format!("none of the {count} values was written: {why}"),
-        })
+        let why = match commands {
+            Ok(commands) => {
+                for command in commands {
+                    self.queue(inner, Command { is_of_set: count > 1, ..command });
+                }
+                return Ok(());
+            }
+            Err(why) if count == 1 => why,
+            Err(why) => format!("none of the {count} values was written: {why}"),
+        };
+        self.count_rejection(inner, &why);
+        // The first value stands for the set.
+        values
+            .iter()
+            .take(1)
+            .for_each(|it| self.conclude(inner, &order(it), &[], Outcome::Refused(&why)));
+        Err(why)
     }
 
     pub(super) fn queue(&self, inner: &mut Inner, command: Command) {
@@ -140,6 +144,9 @@ impl Device {
         {
             self.reject_at(inner, oldest, "newer commands have replaced it (COMMANDS_WAITING_MAX)");
         }
+        inner.wishes.replace(&command.order.resource);
+        self.note_command(inner, &command.order, &command.value);
+        self.note_hand(inner, &command.order.resource);
         inner.commands.push_back(command);
         inner.wake();
     }
@@ -147,97 +154,105 @@ impl Device {
     /// Puts the command `on_start` before all others, for a new driver.
     pub fn queue_on_start(&self) {
         let inner = &mut *self.inner.lock();
-        inner.wishes.handle_idle(Some("the driver has restarted"));
-        let Some(payload) = &self.config.on_start else { return };
+        self.lose_flight(inner, "the driver has restarted");
         if inner.is_resuming {
             return;
         }
-        match self.admit(inner, None, payload.as_bytes(), 0) {
+        if inner.attempts > 1 {
+            self.recall_commands(inner, false);
+        }
+        let Some(payload) = &self.config.on_start else { return };
+        let resource = inner.topics.writable(None).map_or_default(|resource| &*resource.name);
+        // The holder of an output decides its value at the start too.
+        if inner.outputs.holds.contains_key(resource) {
+            return;
+        }
+        let order = Order::new(resource, payload.as_bytes(), Sender::Start);
+        match self.admit(inner, order.clone(), payload.as_bytes(), 0) {
             // It describes the start, however long a crowded line makes it wait.
             Ok(command) => inner.commands.push_front(Command {
                 expires_ms: command.expires_ms.saturating_add(u32::MAX.into()),
                 ..command
             }),
-            Err(why) => self.reject_in(inner, &format!("on_start: {why}")),
+            Err(why) => self.reject(inner, &order, None, &format!("on_start: {why}")),
         }
     }
 
-    pub(super) fn admit(
+    pub(super) fn admit_or_reject(
         &self,
-        inner: &Inner,
-        resource: Option<&str>,
+        inner: &mut Inner,
+        order: &Order,
         payload: &[u8],
         age_ms: u64,
     ) -> Result<Command, String> {
-        if inner.is_retired || !inner.health.state().takes_commands() {
-            return Err(inner.unavailable());
-        }
-        if payload.len() > COMMAND_BYTES_MAX {
-            return Err(format!("the command has more than {COMMAND_BYTES_MAX} bytes"));
-        }
-        let too_old = if age_ms == u64::MAX { UNKNOWN_AGE } else { EXPIRED };
-        let left_ms = self.expiry_ms().checked_sub(age_ms).ok_or(too_old)?;
-        let resource = inner.topics.writable(resource)?;
-        let value =
-            resource.parse(payload).map_err(|form| format!("{} takes {form}", resource.name))?;
-        let expires_ms = self.context.now_ms().saturating_add(left_ms);
-        Ok(Command {
-            resource: resource.name.clone(),
-            value,
-            expires_ms,
-            wish: None,
-            is_of_set: false,
+        self.admit(inner, order.clone(), payload, age_ms).inspect_err(|why| {
+            let value = inner.topics.parse(&order.resource, payload).ok();
+            let is_free = !inner.outputs.holds.contains_key(&order.resource);
+            // The failure must outlast a restart.
+            if let (Sender::Rule(_), Some(value), true) = (&order.sender, &value, is_free) {
+                self.note_command(inner, order, value);
+                if self.check_age(age_ms).is_err() {
+                    self.note_expired(inner, order, value);
+                }
+            }
+            self.reject(inner, order, value.as_ref(), why);
         })
     }
 
-    /// The next command. A further command gets a turn of its own, after the neighbours.
+    fn admit(
+        &self,
+        inner: &mut Inner,
+        order: Order,
+        payload: &[u8],
+        age_ms: u64,
+    ) -> Result<Command, String> {
+        if payload.len() > COMMAND_BYTES_MAX {
+            return Err(format!("the command has more than {COMMAND_BYTES_MAX} bytes"));
+        }
+        let left_ms = self.check_age(age_ms)?;
+        let value = inner.topics.parse(&order.resource, payload)?;
+        Self::check_holder(inner, &order, &value)?;
+        let now_ms = self.context.now_ms();
+        let is_tried = inner.health.state().takes_commands()
+            || (inner.topics.is_safe(&order.resource, &value) && inner.health.try_soon(now_ms));
+        if inner.is_retired || !is_tried {
+            return Err(inner.unavailable());
+        }
+        Ok(Command { order, value, expires_ms: now_ms.saturating_add(left_ms), is_of_set: false })
+    }
+
+    /// The next command, once the last one has its outcome. A further command gets a turn of its own, after the neighbours.
     pub fn take_command(&self) -> Option<Command> {
         let inner = &mut *self.inner.lock();
-        let first = inner.commands.front().filter(|first| inner.wishes.may_take(first))?;
-        if inner.commands.len() > 1 {
-            inner.wake();
-        }
-        if first.expires_ms < self.context.now_ms() {
-            self.reject_at(inner, 0, EXPIRED);
+        if inner.outcomes.is_busy {
             return None;
         }
-        let command = inner.commands.pop_front()?;
-        inner.topics.handle_command(&command.resource);
-        inner.wishes.handle_taken(&command);
+        self.expire_waiting(inner);
+        let command = self.take_hold_write(inner).or_else(|| inner.commands.pop_front())?;
+        self.handle_taken(inner, &command);
         Some(command)
     }
 
-    /// Counts and publishes a command that the driver has not carried out.
-    pub fn reject(&self, why: &str) {
-        let inner = &mut *self.inner.lock();
-        inner.wishes.handle_rejection(why);
-        self.reject_in(inner, why);
+    pub(super) fn expire_waiting(&self, inner: &mut Inner) {
+        let now_ms = self.context.now_ms();
+        while let Some(command) = inner.commands.pop_front_if(|first| first.expires_ms < now_ms) {
+            self.note_expired(inner, &command.order, &command.value);
+            self.reject(inner, &command.order, Some(&command.value), EXPIRED);
+        }
     }
 
     pub(super) fn reject_waiting(&self, inner: &mut Inner) {
         let why = inner.unavailable();
-        inner.wishes.handle_idle(Some(&why));
+        self.lose_flight(inner, &why);
         while !inner.commands.is_empty() {
             self.reject_at(inner, 0, &why);
         }
     }
 
     fn reject_at(&self, inner: &mut Inner, place: usize, why: &str) {
-        inner
-            .commands
-            .remove(place)
-            .and_then(|command| command.wish)
-            .inspect(|wish| wish.fail(why));
-        self.reject_in(inner, why);
-    }
-
-    pub(super) fn reject_in(&self, inner: &mut Inner, why: &str) {
-        self.context.counters.commands_rejected.fetch_add(1, Relaxed);
-        let topic = self.config.topic("error");
-        if inner.notices.admit("command", self.context.now_ms()) {
-            warn!(device = self.config.name, why, "rejected a command; {topic} has further ones");
+        if let Some(Command { order, value, .. }) = inner.commands.remove(place) {
+            self.reject(inner, &order, Some(&value), why);
         }
-        let _ = self.context.bus.publish(&topic, why.to_owned().into(), false); // counted above
     }
 
     pub fn edges(self: &Arc<Self>) -> Edges {

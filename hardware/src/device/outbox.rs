@@ -1,4 +1,4 @@
-//! Lines, other events and the records of polls on their way to the bus. No later reading replaces them, so they wait.
+//! Lines, other events, the records of polls and the outcomes of commands on their way to the bus. No later reading replaces them, so they wait.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -43,6 +43,7 @@ pub(super) struct Outbox {
 pub(super) enum Parcel {
     Event { topic: String, payload: Bytes, is_text: bool },
     Poll(Bytes),
+    Result { topic: String, payload: Bytes, correlation: Option<Bytes> },
 }
 
 impl Outbox {
@@ -54,8 +55,15 @@ impl Outbox {
 
 impl Parcel {
     fn bytes(&self) -> usize {
-        let (Self::Event { payload, .. } | Self::Poll(payload)) = self;
-        PARCEL_BYTES + payload.len()
+        match self {
+            Self::Event { payload, .. } | Self::Poll(payload) => PARCEL_BYTES + payload.len(),
+            Self::Result { topic, payload, correlation } => {
+                PARCEL_BYTES
+                    + topic.len()
+                    + payload.len()
+                    + correlation.as_ref().map_or(0, Bytes::len)
+            }
+        }
     }
 }
 
@@ -128,6 +136,9 @@ impl Device {
                     bus.publish_number(topic, payload.clone(), false)
                 }
                 Parcel::Poll(record) => bus.raise_poll(&self.config.name, record.clone()),
+                Parcel::Result { topic, payload, correlation } => {
+                    bus.publish_result(topic, payload.clone(), correlation.clone())
+                }
             };
             if sent.is_err() {
                 outbox.stalled_since_ms.get_or_insert(self.context.now_ms());

@@ -10,10 +10,40 @@ use super::{Device, Inner};
 const NO_ANSWER: &str = "the device has not answered";
 const SHARED_LABEL: &str = "several values have this label";
 
+/// Polls in a row that each take more than twice their interval, and more than [`SLOW_POLL_MS`], before that is a problem.
+const SLOW_POLLS: u32 = 3;
+const SLOW_POLL_MS: u64 = 1_000;
+
+/// Shows a port that cannot keep the intervals of its devices.
+#[derive(Default)]
+pub(super) struct PollPace {
+    polled_ms: Option<u64>,
+    slow_polls: u32,
+    /// The time between the last two polls, and the wanted one.
+    last: (u64, u64),
+}
+
+impl PollPace {
+    pub fn slow(&self) -> Option<(u64, u64)> {
+        (self.slow_polls >= SLOW_POLLS).then_some(self.last)
+    }
+
+    fn handle_poll(&mut self, interval_ms: u64, now_ms: u64) {
+        let gap_ms = self.polled_ms.replace(now_ms).map_or(0, |before_ms| now_ms - before_ms);
+        let is_slow = gap_ms > interval_ms.saturating_mul(2).max(SLOW_POLL_MS);
+        self.slow_polls = if is_slow { self.slow_polls.saturating_add(1) } else { 0 };
+        self.last = (gap_ms, interval_ms);
+    }
+}
+
 impl Device {
     /// Ends a poll, in which the resources in `missed` had no answer.
     pub fn handle_poll(&self, missed: &[String]) {
         let inner = &mut *self.inner.lock();
+        match inner.topics.poll_interval_ms().filter(|_| missed.is_empty()) {
+            Some(interval_ms) => inner.pace.handle_poll(interval_ms, self.context.now_ms()),
+            None => inner.pace.polled_ms = None,
+        }
         if inner.health.is_online() {
             self.record_poll(inner, missed);
         }
@@ -58,17 +88,12 @@ fn record<'a>(
             quality => (quality, reading.cause.as_deref()),
         };
         let value = reading.current().filter(|_| quality == Quality::Good);
-        let value = match known.zip(value.and_then(Value::as_str)) {
-            Some((known, label)) if known.contains_key(label) => {
-                labels.insert(name.to_owned(), label.into());
-                cause = cause.or(known[label].is_null().then_some(SHARED_LABEL));
-                Some(known[label].clone())
-            }
-            // A register with labels gives each value as a text, also a number or a bit that has no label.
-            Some((_, unlabelled)) => unlabelled.parse().ok(),
-            None => value.cloned(),
-        };
-        values.insert(name.to_owned(), value.unwrap_or_default());
+        let (value, label) = typed(value.unwrap_or(&Value::Null), known);
+        if let Some(label) = label {
+            labels.insert(name.to_owned(), label.into());
+            cause = cause.or(value.is_null().then_some(SHARED_LABEL));
+        }
+        values.insert(name.to_owned(), value);
         qualities.insert(name.to_owned(), quality.name().into());
         units.extend(reading.unit.as_deref().map(|unit| (name.to_owned(), unit.into())));
         causes.extend(cause.map(|cause| (name.to_owned(), cause.into())));
@@ -81,9 +106,29 @@ fn record<'a>(
     })
 }
 
+/// The number or bit behind the value of a register with labels, and its label.
+pub(super) fn typed<'a>(value: &'a Value, labels: Option<&Labels>) -> (Value, Option<&'a str>) {
+    match labels.zip(value.as_str()) {
+        Some((labels, label)) if labels.contains_key(label) => (labels[label].clone(), Some(label)),
+        // A register with labels gives each value as a text, also a number or a bit that has no label.
+        Some((_, unlabelled)) => (unlabelled.parse().unwrap_or_default(), None),
+        None => (value.clone(), None),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn three_slow_polls_in_a_row_are_a_problem_and_one_freeze_is_none() {
+        let mut pace = PollPace::default();
+        let slow = [0, 60, 61, 66, 71, 76, 77].map(|second| {
+            pace.handle_poll(1_000, second * 1_000);
+            pace.slow()
+        });
+        assert_eq!(slow, [None, None, None, None, None, Some((5_000, 1_000)), None]);
+    }
 
     #[test]
     fn a_register_with_labels_is_always_a_number_and_a_text_stays_one() {

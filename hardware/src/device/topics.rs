@@ -11,12 +11,15 @@ use tracing::{error, warn};
 
 use super::outbox::{BUSY, Parcel};
 use super::texts::{Labels, labelled_resources};
+use super::values::Traits;
 use super::{Device, Inner, text_resources};
 use crate::config::check_resources;
-use crate::{DeviceConfig, DeviceState, Event, Held, Readings, Report, Resource, Value};
+use crate::{
+    DeviceConfig, DeviceState, DriverSpec, Event, Held, Readings, Report, Resource, Value,
+};
 
 const AVAILABILITY: &str = "availability";
-const OFFLINE: &str = "the device is offline";
+pub(super) const OFFLINE: &str = "the device is offline";
 const CAUSES_SHOWN: usize = 5;
 
 pub(super) struct Topics {
@@ -31,12 +34,15 @@ pub(super) struct Topics {
     pub online_since_ms: Option<u64>,
 }
 
-struct Slot {
-    resource: Resource,
+pub(super) struct Slot {
+    pub resource: Resource,
+    pub traits: Traits,
     /// See [`text_resources`].
     is_text: bool,
-    labels: Option<Labels>,
-    reading: Reading,
+    pub labels: Option<Labels>,
+    pub reading: Reading,
+    /// The time of the last good reading, by the monotonic clock.
+    pub read_ms: u64,
     /// The last published value, from which the dead-band counts.
     reported: Option<Value>,
     /// The value of `reading`, while the dead-band keeps it from being published.
@@ -52,11 +58,12 @@ struct Slot {
 }
 
 impl Topics {
-    pub fn new(resources: Vec<Resource>, config: &DeviceConfig) -> Self {
+    pub fn new(resources: Vec<Resource>, config: &DeviceConfig, spec: &DriverSpec) -> Self {
         let by_name = resources.iter().map(|resource| resource.name.clone()).zip(0..).collect();
         let texts = text_resources(config, &resources);
         let mut labelled = labelled_resources(config);
-        let slot = |mut resource: Resource| {
+        let traits = Traits::of_all(&resources, config, spec);
+        let slot = |(mut resource, traits): (Resource, Traits)| {
             if let Some(deadband) = config.deadband.get(&resource.name) {
                 resource.deadband = *deadband;
             }
@@ -65,6 +72,8 @@ impl Topics {
                 is_text: texts.contains(&resource.name),
                 labels: labelled.remove(&resource.name),
                 resource,
+                traits,
+                read_ms: 0,
                 reading: Reading { unit, quality: Quality::Stale, ..Reading::default() },
                 reported: None,
                 held_back: None,
@@ -74,7 +83,7 @@ impl Topics {
                 is_time_uncertain: false,
             }
         };
-        let slots = resources.into_iter().map(slot).collect();
+        let slots = resources.into_iter().zip(traits).map(slot).collect();
         Self {
             slots,
             by_name,
@@ -83,6 +92,14 @@ impl Topics {
             heartbeat_ms: None,
             online_since_ms: None,
         }
+    }
+
+    pub fn slots(&self) -> impl Iterator<Item = &Slot> {
+        self.slots.iter()
+    }
+
+    pub fn find(&self, resource: &str) -> Option<&Slot> {
+        self.by_name.get(resource).map(|index| &self.slots[*index])
     }
 
     pub fn values(&self) -> Vec<(Resource, Option<Value>)> {
@@ -122,8 +139,11 @@ impl Topics {
 
     pub fn writable(&self, name: Option<&str>) -> Result<&Resource, String> {
         let writable = || self.resources().filter(|resource| resource.writable);
-        let mut found = writable().filter(|resource| name.is_none_or(|name| resource.name == name));
-        if let (Some(resource), None) = (found.next(), found.next()) {
+        let found = match name {
+            Some(name) => self.find(name).map(|slot| &slot.resource),
+            None => writable().next().filter(|_| writable().nth(1).is_none()),
+        };
+        if let Some(resource) = found.filter(|resource| resource.writable) {
             return Ok(resource);
         }
         let topics: Vec<_> = writable().map(|resource| format!("{}/set", resource.name)).collect();
@@ -174,12 +194,12 @@ impl Slot {
         }
     }
 
-    fn is_retained(&self) -> bool {
+    pub fn is_retained(&self) -> bool {
         self.resource.report != Report::Event
     }
 
     /// The value that a heartbeat repeats. An event has none.
-    fn current(&self) -> Option<&Value> {
+    pub fn current(&self) -> Option<&Value> {
         self.reading.current().filter(|_| self.is_retained())?;
         self.held_back.as_ref().or(self.reported.as_ref())
     }
@@ -213,7 +233,7 @@ impl Device {
     /// Takes the resources that a driver has found on its device.
     pub fn set_resources(&self, resources: Vec<Resource>) -> Result<(), String> {
         check_resources(&resources)?;
-        let topics = Topics::new(resources, &self.config);
+        let topics = Topics::new(resources, &self.config, &self.spec);
         let inner = &mut *self.inner.lock();
         if !topics.resources().eq(inner.topics.resources()) {
             self.clear_except(&inner.topics, &topics.by_name);
@@ -225,6 +245,7 @@ impl Device {
     pub(super) fn publish_values(&self, inner: &mut Inner, values: Vec<(usize, Value)>) {
         let date = self.context.bus.date();
         let time_ms = Some(date.unix_ms());
+        let now_ms = self.context.now_ms();
         for (index, value) in values {
             let slot = &mut inner.topics.slots[index];
             if let Some(number) = value.as_f64().filter(|number| !number.is_finite()) {
@@ -243,6 +264,7 @@ impl Device {
                 quality: Quality::Good,
                 cause: None,
             };
+            slot.read_ms = now_ms;
             slot.is_time_uncertain = date.is_uncertain();
             slot.is_commanded &= !is_news;
             if let Some(total) = value.as_i64().filter(|_| slot.resource.is_total) {
@@ -256,6 +278,10 @@ impl Device {
             }
         }
         self.announce(inner);
+    }
+
+    pub fn publish_again(&self) {
+        self.inner.lock().topics.publish_again();
     }
 
     /// Deletes the value of one resource, so that no heartbeat repeats it.
@@ -386,6 +412,8 @@ impl Device {
         let inner = &mut *self.inner.lock();
         inner.health.stop();
         self.store_totals(inner, true);
+        self.end_outcomes(inner, "the device is stopped");
+        self.store_outputs(inner);
         self.announce(inner);
         self.close_outbox(inner);
     }
@@ -400,6 +428,7 @@ impl Device {
         }
         self.clear_except(&inner.topics, &kept);
         if successor.is_none() {
+            self.forget_outputs(inner);
             self.context.emit(|| Event::Removed(Arc::clone(&self.config)));
         }
     }

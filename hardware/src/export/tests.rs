@@ -192,6 +192,8 @@ fn device(name: &str, registers: &str) -> DeviceStatus {
     .unwrap();
     let resources = (crate::modbus::DRIVER.resources)(&config).unwrap();
     DeviceStatus {
+        outputs: Vec::new(),
+        slow_polls: None,
         config: config.into(),
         port: String::new(),
         state: DeviceState::Running,

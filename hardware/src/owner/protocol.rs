@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use outpost_modbus::WRITES_MAX;
 use outpost_peripherals::health::Fault;
 
 use super::Seat;
@@ -109,25 +108,24 @@ impl Worker {
             self.owner.dismiss(seat);
             return Ok(None);
         }
-        let Some(id) = *seat.id.lock() else { return self.add(protocol, seat, last_id) };
-        let waiting = self.call(None, self.deadline(), || protocol.commands_waiting(id))?;
-        if waiting.is_some_and(|waiting| waiting >= WRITES_MAX) {
-            return Ok(None);
-        }
+        let is_absent = seat.id.lock().is_none();
+        let next = if is_absent { self.add(protocol, seat, last_id)? } else { None };
+        // A command for the safe value goes before the first read, whose failure would pause the device again.
+        let Some(id) = *seat.id.lock() else { return Ok(next) };
         if let Some(command) = device.take_command() {
             let expires =
                 self.owner.context.instant(command.expires_ms).unwrap_or_else(Instant::now);
             let write = || {
                 settle(
                     device,
-                    protocol.write_before(id, &command.resource, &command.value, expires),
+                    protocol.write_before(id, &command.order.resource, &command.value, expires),
                 )
             };
             if let Some(Err(error)) = self.call(None, self.deadline(), write)? {
                 self.handle_error(device, &error);
             }
         }
-        Ok(None)
+        Ok(next)
     }
 
     fn add(&self, protocol: &mut dyn Protocol, seat: &Seat, last_id: &mut DeviceId) -> Next {
@@ -152,7 +150,8 @@ impl Worker {
 
     fn handle_outcome(&self, device: &Device, outcome: Outcome) {
         let (fault, cause) = match outcome {
-            Outcome::Rejected(why) => return device.reject(&why),
+            Outcome::Rejected(why) => return device.refuse(&why),
+            Outcome::Unconfirmed(why) => return device.doubt(&why),
             Outcome::Written { resource, expected } => {
                 return device.handle_written(&resource, expected);
             }
@@ -176,7 +175,7 @@ impl Worker {
 
 fn remove(protocol: &mut dyn Protocol, id: DeviceId, device: &Device) {
     for _ in 0..protocol.commands_waiting(id) {
-        device.reject("the write was not confirmed before the device or its port stopped");
+        device.doubt("the write was not confirmed before the device or its port stopped");
     }
     protocol.remove(id);
 }

@@ -163,8 +163,8 @@ impl Running {
     ) -> Result<(Readings, bool), DriverError> {
         let mut readings = Readings::default();
         edges.iter().for_each(|edge| self.driver.handle_edge(*edge, &mut readings));
-        let written =
-            command.map(|command| self.driver.write(&command.resource, &command.value, now_ms));
+        let written = command
+            .map(|command| self.driver.write(&command.order.resource, &command.value, now_ms));
         let has_written = written.map_or(Ok(false), |result| {
             let taken = settle(device, result);
             device.handle_idle(taken.is_ok());
@@ -201,6 +201,6 @@ pub(super) fn settle(
             device.refuse(&why);
             Ok(false)
         }
-        result => result.inspect_err(|error| device.reject(&error.to_string())).map(|()| true),
+        result => result.inspect_err(|error| device.doubt(&error.to_string())).map(|()| true),
     }
 }

@@ -105,7 +105,7 @@ impl Site {
                     topic: topic.into(),
                     payload: payload.to_owned().into(),
                     age_ms,
-                    is_retained: false,
+                    ..BusMessage::default()
                 };
                 let _ = subscriber.try_send(message); // a dropped subscriber stays in the list
             }

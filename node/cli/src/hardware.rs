@@ -1,8 +1,11 @@
-//! `outpost hardware`: shows the hardware devices of a running node, and retries a paused one.
+//! `outpost hardware`: shows the hardware devices of a running node, retries a paused one, and gives outputs back to their rules.
 
 use clap::{Args, Subcommand};
 use outpost_api::Route as _;
-use outpost_api::features::hardware::{HardwareResource, ListHardware, RetryHardware};
+use outpost_api::features::hardware::{
+    AutoOutput, AutoOutputQuery, HardwareList, HardwareResource, ListHardware, ListNodeHardware,
+    NodeHardwareQuery, RetryHardware, RetryNodeHardware, RetryNodeHardwareQuery,
+};
 use serde_json::Value;
 
 use super::api::Api;
@@ -21,50 +24,92 @@ pub struct Hardware {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// List devices with their values, or with the cause of their failure
-    #[command(after_help = "Example:\n  outpost hardware ls")]
+    /// List devices with their values, or with the cause of their failure, and the outputs that rules hold
+    #[command(after_help = "Example:\n  outpost hardware ls\n  outpost hardware ls --site hall")]
     Ls {
         /// Print JSON
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        api: Api,
+        node: Node,
     },
-    /// End the pause or quarantine of a device
+    /// End the pause or quarantine of a device, and forget its failed commands
     #[command(after_help = "Example:\n  outpost hardware retry meter")]
     Retry {
         /// The device's name
         name: String,
         #[command(flatten)]
-        api: Api,
+        node: Node,
     },
+    /// Give an output that is in hand back to its rule, which may start the machine at once
+    #[command(after_help = "Example:\n  outpost hardware auto pump/run")]
+    Auto {
+        /// The output
+        #[arg(value_name = "DEVICE/RESOURCE")]
+        output: String,
+        #[command(flatten)]
+        node: Node,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Node {
+    /// The site, or the other member, that has the devices
+    #[arg(long, value_name = "NAME")]
+    site: Option<String>,
+    #[command(flatten)]
+    api: Api,
 }
 
 impl Hardware {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
-            Verb::Ls { json, api } => ls(&api, json),
-            Verb::Retry { name, api } => retry(&api, &name),
+            Verb::Ls { json, node } => ls(node, json),
+            Verb::Retry { name, node } => retry(node, &name),
+            Verb::Auto { output, node } => auto(node, &output),
         }
     }
 }
 
-fn ls(api: &Api, json: bool) -> Result<(), Failure> {
-    let reply = api.fetch(ListHardware::call())?;
-    if json {
-        return reply.print();
-    }
+fn ls(Node { site, api }: Node, json: bool) -> Result<(), Failure> {
+    let list = match site {
+        Some(node) => api.call(ListNodeHardware::call().query(&NodeHardwareQuery { node }))?,
+        None if json => return api.fetch(ListHardware::call())?.print(),
+        None => api.call(ListHardware::call())?,
+    };
+    let text = if json { format!("{:#}\n", outpost_api::to_json(&list)) } else { table(list) };
+    output::print(&text)
+}
+
+fn table(list: HardwareList) -> String {
     let mut rows = vec![["NAME", "DRIVER", "PORT", "STATE", "DETAIL"].map(str::to_owned)];
     let mut errors = String::new();
-    for device in reply.read()?.devices {
+    let mut outputs = String::new();
+    for device in list.devices {
         let cause = device.cause.filter(|cause| !cause.is_empty());
         let detail = cause.unwrap_or_else(|| values(&device.resources));
         errors += &failures(&device.name, &device.resources);
+        outputs.extend(device.resources.iter().filter_map(|it| output_line(&device.name, it)));
         let cells = [device.name, device.driver, device.port, device.state, detail];
         rows.push(cells.map(|cell| one_line(&cell)));
     }
-    let heading = if errors.is_empty() { "" } else { "\nWithout a value:\n" };
-    output::print(&format!("{}{heading}{errors}", output::columns(&rows, Paint::for_stdout())))
+    let mut text = output::columns(&rows, Paint::for_stdout());
+    for (heading, lines) in [("Outputs", outputs), ("Without a value", errors)] {
+        text.extend((!lines.is_empty()).then(|| format!("\n{heading}:\n{lines}")));
+    }
+    text
+}
+
+/// For an output that a rule holds, or whose last command has failed.
+fn output_line(device: &str, resource: &HardwareResource) -> Option<String> {
+    let HardwareResource { name, value, holder, problem, .. } = resource;
+    let state = problem.clone().or_else(|| Some(format!("held by {}", holder.as_ref()?)))?;
+    let value = match value {
+        Value::Null => "unknown".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    Some(one_line(&format!("{device}/{name} {value}, {state}")) + "\n")
 }
 
 /// One line for each cause, because all registers of a large map often fail together.
@@ -103,10 +148,23 @@ fn values(resources: &[HardwareResource]) -> String {
     words.join(", ")
 }
 
-fn retry(api: &Api, name: &str) -> Result<(), Failure> {
-    let is_retried = api.call(RetryHardware::call().at(name))?.retried;
-    let result = if is_retried { "is tried again" } else { "has no pause that can end" };
+fn retry(Node { site, api }: Node, name: &str) -> Result<(), Failure> {
+    let answer = match site {
+        Some(node) => {
+            let query = RetryNodeHardwareQuery { node, name: name.to_owned() };
+            api.call(RetryNodeHardware::call().query(&query))?
+        }
+        None => api.call(RetryHardware::call().at(name))?,
+    };
+    let result = if answer.retried { "is tried again" } else { "has no pause that can end" };
     output::print(&format!("{name} {result}; see `outpost hardware ls`\n"))
+}
+
+fn auto(Node { site, api }: Node, name: &str) -> Result<(), Failure> {
+    let query = AutoOutputQuery { node: site, output: name.to_owned() };
+    let was_in_hand = api.call(AutoOutput::call().query(&query))?.was_in_hand;
+    let result = if was_in_hand { "follows its rule again" } else { "was not in hand" };
+    output::print(&format!("{name} {result}\n"))
 }
 
 #[cfg(test)]

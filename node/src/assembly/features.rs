@@ -90,11 +90,10 @@ impl Builder {
         let rollouts = features::firmware::rollouts::open(node, &images);
         let mut all: Vec<Arc<dyn Feature>> = Vec::new();
         #[cfg(feature = "hardware")]
-        all.push(Arc::new(features::hardware::Devices::new(
-            node,
-            &hooks.boards,
-            &sources.drivers,
-        )?));
+        let hardware =
+            Arc::new(features::hardware::Devices::new(node, &hooks.boards, &sources.drivers)?);
+        #[cfg(feature = "hardware")]
+        all.push(hardware.clone());
         all.push(Arc::new(features::bridge::Bridges::new(node)?));
         #[cfg(feature = "sinks")]
         all.push(Arc::new(features::sinks::SinkFeature::new(node)?));
@@ -117,10 +116,11 @@ impl Builder {
             use features::rules::{RuleFeature, modules::Modules};
             let modules = Modules::open(node.live, node.registry, node.audit).await;
             #[cfg(feature = "hardware")]
-            let wired = features::hardware::wired_devices;
+            let (wired, plant) = (features::hardware::wired_devices, hardware.plant());
             #[cfg(not(feature = "hardware"))]
-            let wired: crate::feature::WiredDevices = |_| Vec::new();
-            all.push(Arc::new(RuleFeature::new(node, &modules, wired)));
+            let (wired, plant): (crate::feature::WiredDevices, _) =
+                (|_| Vec::new(), Arc::new(outpost_peripherals::plant::NoPlant));
+            all.push(Arc::new(RuleFeature::new(node, &modules, wired, plant)));
             all.push(Arc::new(modules));
         }
         #[cfg(feature = "firmware")]

@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::push;
 use crate::config::Config;
 
-/// Sections that cannot cut a site off. They stay, because an outage must not give a removed user access again.
-const KEPT: [&str; 2] = ["security", "shadows"];
+/// Sections that cannot cut a site off. They stay, because an outage must neither give a removed user access again, nor take
+/// a running machine from its rule.
+const KEPT: [&str; 6] = ["hardware", "history", "security", "shadows", "sink", "watch"];
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -1,6 +1,7 @@
 //! Modbus units by pymodbus as devices of a node: declared in TOML or by EdgeX, and exported.
 
 mod commissioning;
+mod control;
 
 use std::fs;
 use std::net::SocketAddr;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_bridge::age;
-use outpost_model::{NodeId, Now};
+use outpost_model::{NodeId, Now, QoS};
 use outpost_store::Space;
 use serde_json::{Value, json};
 
@@ -140,10 +140,18 @@ impl Shard {
         self.feeds.feed_refuses(feed, topic, &self.sessions, &self.config)
     }
 
-    /// Publishes a message of a wired device. `false`: a limit has refused the message.
+    /// Publishes a message of a wired device. `false`: a limit has refused the message. In a stall, rules and live
+    /// subscribers still get it, at QoS 0.
     pub fn publish_wired(&mut self, local: LocalPublish, now: Now) -> bool {
         self.set_now(now);
-        let routed = self.route_local(local, Audience::All, 0);
+        let audience = if local.here_only { Audience::ThisNode } else { Audience::All };
+        let live =
+            self.is_stalled().then(|| LocalPublish { qos: QoS::AtMostOnce, ..local.clone() });
+        let routed = self.route_local(local, audience, 0);
+        if let Some(live) = live.filter(|_| routed.is_err()) {
+            // The first refusal has counted the loss.
+            _ = self.route_local(live, audience, 0);
+        }
         self.settle();
         routed.is_ok()
     }

@@ -11,6 +11,7 @@ mod client_events;
 pub(super) mod events;
 mod forward;
 mod leaf_events;
+mod live;
 mod message_events;
 mod moments;
 mod read;
@@ -29,6 +30,7 @@ use outpost_model::{Message, NodeId, QoS, TopicFilter};
 
 pub use events::{ALARM, EVENT_TOPICS, is_event_topic};
 pub use forward::is_of_each_node;
+pub use live::LiveEntries;
 pub(crate) use message_events::Fate;
 
 use crate::ports::FEED_CLIENTS;
@@ -130,7 +132,9 @@ struct Feed {
     record: FeedRecord,
     /// Entries below this number are synced.
     readable_below: u64,
-    /// QoS 0 entries in memory only.
+    /// A sync is awaited that raises that number.
+    is_announced: bool,
+    /// QoS 0 entries in memory only, and the events for a rule during a stall.
     buffer: VecDeque<FeedEntry>,
     buffer_bytes: usize,
     /// Unreadable rows. They count as dropped when the cursor passes them.
@@ -211,7 +215,15 @@ impl Feeds {
 
     #[inline(never)]
     fn announce_due(&mut self, sessions: &Sessions, journal: &mut ShardJournal) {
-        while let Some(session) = self.unannounced.pop_first() {
+        // A long stall would otherwise pile up one wait for each turn.
+        let is_stalled = journal.stalled().is_some();
+        let feeds = &mut self.by_session;
+        let is_due = |session: &SessionId| {
+            let feed = feeds.get_mut(session);
+            !(feed.is_some_and(|feed| std::mem::replace(&mut feed.is_announced, true))
+                && is_stalled)
+        };
+        for session in self.unannounced.extract_if(.., is_due) {
             let number = sessions[session].number;
             let upto = sessions[session].next_seq;
             journal.hold_for_reading(AfterSync::Feed { session, number, upto });
@@ -229,10 +241,15 @@ impl Feeds {
         if sessions.slot_of(session, number).is_some() {
             let feed = self.of(session);
             feed.readable_below = upto;
-            let name = Arc::clone(&feed.name);
-            self.ready.insert(Arc::clone(&name));
-            events.push_back(Event::Feed(name));
+            feed.is_announced = false;
+            self.wake_reader(session, events);
         }
+    }
+
+    fn wake_reader(&mut self, session: SessionId, events: &mut Events) {
+        let name = Arc::clone(&self.of(session).name);
+        self.ready.insert(Arc::clone(&name));
+        events.push_back(Event::Feed(name));
     }
 }
 

@@ -92,7 +92,7 @@ impl Shard {
     }
 
     /// Turns the stored times into dates.
-    fn dated(&self, mut entries: Vec<FeedEntry>) -> Vec<FeedEntry> {
+    pub(super) fn dated(&self, mut entries: Vec<FeedEntry>) -> Vec<FeedEntry> {
         for entry in &mut entries {
             let seq = entry.seq;
             let date = |wall_ms| self.clocks.date_in_feed(seq, wall_ms);
@@ -215,6 +215,10 @@ impl Shard {
             body.outbound.skip_cold(end);
         }
         self.feeds.of(session).damaged.retain(|seq| *seq >= end);
+        self.delete_buffered(session, end);
+    }
+
+    pub(super) fn delete_buffered(&mut self, session: SessionId, end: u64) {
         while let Some(entry) = self.feeds.of(session).buffer.pop_front_if(|entry| entry.seq < end)
         {
             self.feeds.of(session).buffer_bytes -= entry.message.cost_bytes();

@@ -144,16 +144,22 @@ impl Shard {
         }
         self.ledger.owed += 1;
         self.spans().span_begin(Step::Deliver(Some(session.into())), message);
-        if message.qos == QoS::AtMostOnce {
-            let feed = self.feeds.of(session);
-            let bytes = feed.buffer_bytes + message.cost_bytes();
-            if !feed.record.stores_qos0 && bytes <= BUFFER_BYTES {
-                feed.buffer_bytes = bytes;
-                return feed.buffer.push_back(entry);
+        let is_qos0 = message.qos == QoS::AtMostOnce;
+        let is_stalled = self.journal.stalled().is_some();
+        let is_live = is_stalled && !is_admitted && self.feeds.is_of_rule(session);
+        let feed = self.feeds.of(session);
+        let bytes = feed.buffer_bytes + message.cost_bytes();
+        if (is_live || is_qos0 && (is_stalled || !feed.record.stores_qos0)) && bytes <= BUFFER_BYTES
+        {
+            feed.buffer_bytes = bytes;
+            feed.buffer.push_back(entry);
+            if is_live {
+                self.feeds.wake_reader(session, &mut self.events);
             }
-            if self.journal.stalled().or(self.journal.failed()).is_some() {
-                return self.notes().drop_message(session, DropReason::SlowDevice, message);
-            }
+            return;
+        }
+        if is_qos0 && (is_stalled || self.journal.failed().is_some()) {
+            return self.notes().drop_message(session, DropReason::SlowDevice, message);
         }
         let is_refused = !is_admitted
             && self.sessions.lacks_room(&self.sessions[session])

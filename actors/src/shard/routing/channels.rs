@@ -68,7 +68,7 @@ impl Receivers for Shard {
     }
 
     fn is_read_by_hardware(&self, topic: &str) -> bool {
-        self.config.device_topics.contains(topic)
+        self.config.device_topics.is_owned(topic)
     }
 
     fn is_recorded(&self, topic: &str) -> bool {

@@ -109,7 +109,7 @@ pub(crate) fn owner_refusal(topic: &str, config: &ShardConfig) -> Option<&'stati
     if topic == ALARM_EVENTS {
         return Some(OF_ALARMS);
     }
-    config.device_topics.contains(topic).then_some(OF_DEVICE)
+    config.device_topics.is_owned(topic).then_some(OF_DEVICE)
 }
 
 #[cfg(test)]

@@ -20,6 +20,12 @@ routes! {
         answer: HardwareRetried,
         errors: [404],
     }
+    /// Give an output that is in hand back to the rule that holds it.
+    AutoOutput = POST "/api/v1/cluster/hardware/auto" for Operator {
+        query: AutoOutputQuery,
+        answer: OutputGivenBack,
+        errors: [404],
+    }
     /// End the pause or quarantine of a hardware device.
     RetryHardware = POST "/api/v1/hardware/{name}/retry" for Operator {
         answer: HardwareRetried,
@@ -36,6 +42,13 @@ queries! {
         pub node: String,
         /// The name of the device on that node.
         pub name: String,
+    }
+
+    pub struct AutoOutputQuery {
+        /// Left out: this node.
+        pub node: Option<String>,
+        /// Such as `pump/run`.
+        pub output: String,
     }
 }
 
@@ -73,10 +86,23 @@ answers! {
         pub error: Option<String>,
         /// The time of the last reading, in milliseconds since 1970.
         pub read_ms: Option<u64>,
+        /// The rule that holds the output.
+        pub holder: Option<String>,
+        /// The value of that rule, or the safe one.
+        pub wanted: Option<Value>,
+        /// The reason why the node leaves a held output alone.
+        pub hand: Option<String>,
+        /// The trouble with the hold, or with the last command.
+        pub problem: Option<String>,
+    }
+
+    pub struct OutputGivenBack {
+        /// False: its rule has had it already.
+        pub was_in_hand: bool,
     }
 
     pub struct HardwareRetried {
-        /// False: the device had no pause that can end.
+        /// False: the device had no pause that can end, and no failed command.
         pub retried: bool,
     }
 }

@@ -19,6 +19,8 @@ routes! {
 
 queries! {
     pub struct RegisterReadQuery {
+        /// The member or site that has the device. Left out: this node.
+        pub node: Option<String>,
         /// The unit id. Left out: that of the device.
         pub unit: Option<u8>,
         /// `holding`, `input`, `coil` or `discrete`. Left out: `holding`.

@@ -154,6 +154,18 @@ foreign! {
         pub disconnect: Option<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         pub resend_delta: Option<ResendDeltaAction>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub hold: Option<HoldAction>,
+    }
+
+    pub struct HoldAction {
+        /// A wired output of the rule's node, such as `pump/run`.
+        pub output: String,
+        /// The time for which a result counts, such as `30s`. A rule on a timer needs none.
+        #[serde(rename = "for")]
+        pub lease: Option<String>,
+        /// The node writes the value again whenever the unit leaves it.
+        pub insist: Option<bool>,
     }
 
     pub struct PublishAction {

@@ -6,9 +6,11 @@ use outpost_actors::ports::Action as Access;
 use outpost_actors::reserved::{OF_ALARMS, refusal, shadow_refusal};
 use outpost_actors::shard::{ALARM_EVENTS, LocalPublish};
 use outpost_model::topic::check_name;
+use outpost_peripherals::plant::Demand;
 use outpost_rule_sql::{Plan, Value};
 use outpost_shadow::{RequestKind, ShadowKey, parse_topic};
 
+use crate::hold::HoldStep;
 use crate::publish::PublishStep;
 use crate::template::{Source, Template};
 use crate::{Action, Remedy, Section, ShadowName, ShadowUpdate};
@@ -23,6 +25,7 @@ pub(crate) enum Step {
     Sink(Arc<str>),
     Disconnect(Template),
     ResendDelta { thing: Template, name: Option<Template> },
+    Hold(HoldStep),
 }
 
 #[derive(Debug, Clone)]
@@ -37,6 +40,11 @@ pub(crate) enum Target {
     Shadow,
     Sink(Arc<str>),
     Remedy,
+    /// The topic of the message is the output.
+    Hold {
+        demand: Demand,
+        lease_ms: u64,
+    },
 }
 
 impl Step {
@@ -57,6 +65,7 @@ impl Step {
                 let (thing, name) = shadow_templates(thing, name.as_deref(), plan)?;
                 Ok(Self::ResendDelta { thing, name })
             }
+            Action::Hold(hold) => HoldStep::compile(hold, plan).map(Self::Hold),
         }
     }
 
@@ -71,7 +80,7 @@ impl Step {
             Self::Shadow { thing, name, .. } | Self::ResendDelta { thing, name } => {
                 [thing].into_iter().chain(name).try_for_each(|one| one.check_name(plan))
             }
-            Self::Sink(_) => Ok(()),
+            Self::Sink(_) | Self::Hold(_) => Ok(()),
         }
     }
 
@@ -81,11 +90,17 @@ impl Step {
         Some(step.topic.outline()).filter(|topic| topic.starts_with('$') || step.topic.is_fixed())
     }
 
+    /// The topic of a command that always goes to the same output.
+    pub fn fixed_command(&self) -> Option<String> {
+        let Self::Publish(step) = self else { return None };
+        Some(step.topic.outline()).filter(|topic| step.topic.is_fixed() && topic.ends_with("/set"))
+    }
+
     pub fn writes_shadows(&self) -> bool {
         match self {
             Self::Publish(step) => is_shadow_update(&step.topic.outline()),
             Self::Shadow { .. } => true,
-            Self::Sink(_) | Self::Disconnect(_) | Self::ResendDelta { .. } => false,
+            Self::Sink(_) | Self::Disconnect(_) | Self::ResendDelta { .. } | Self::Hold(_) => false,
         }
     }
 
@@ -103,8 +118,14 @@ impl Step {
             || topic.starts_with("$aws/things/") && self.notifies_shadows()
     }
 
-    pub fn output(&self, from: &mut Source<'_>, bytes_max: usize) -> Result<Output, String> {
+    /// The output for one result. A hold has one for the whole evaluation instead.
+    pub fn output(
+        &self,
+        from: &mut Source<'_>,
+        bytes_max: usize,
+    ) -> Result<Option<Output>, String> {
         let (target, message) = match self {
+            Self::Hold(_) => return Ok(None),
             Self::Publish(step) => {
                 let topic = text(&step.topic, from)?;
                 check_topic(&topic)?;
@@ -142,7 +163,7 @@ impl Step {
                 "the message exceeds {bytes_max} bytes (listen.mqtt.packet_max_bytes)"
             ));
         }
-        Ok(Output { target, message })
+        Ok(Some(Output { target, message }))
     }
 
     fn shadow(update: &ShadowUpdate, plan: &Plan) -> Result<Self, String> {

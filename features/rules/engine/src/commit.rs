@@ -20,6 +20,8 @@ pub struct Commit {
     pub(crate) cleared: Vec<Vec<u8>>,
     pub(crate) rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     pub(crate) cursors: Vec<(Arc<str>, u64)>,
+    /// Cursors of the entries that were taken from memory.
+    pub(crate) live_cursors: Vec<(Arc<str>, u64)>,
     /// Each with the feed of its rule.
     pub(crate) outputs: Vec<(Arc<str>, ResultOrigin, Output)>,
     /// Messages that return from aside to a feed.
@@ -45,6 +47,7 @@ impl Commit {
             && self.cleared.is_empty()
             && self.rows.is_empty()
             && self.cursors.is_empty()
+            && self.live_cursors.is_empty()
             && self.outputs.is_empty()
             && self.stranded.is_empty()
             && self.roles.is_none()
@@ -55,6 +58,7 @@ impl Commit {
     pub fn apply(self, shard: &mut Shard, now: Now) -> Result<Receipt, FeedError> {
         // First, as only this step can fail. It then has deleted nothing.
         shard.ack_feeds(&self.cursors, now)?;
+        self.live_cursors.iter().for_each(|(feed, seq)| shard.ack_live(feed, *seq));
         for (feed, spec) in &self.feeds {
             match spec {
                 Some(spec) => shard.open_feed(feed, spec, now),
@@ -87,6 +91,8 @@ impl Receipt {
         let Output { target, message } = output;
         let feed = match target {
             Target::Subscribers => None,
+            // The turn has given it to the device.
+            Target::Hold { .. } => return,
             Target::Shadow => Some(SHADOW_FEED.to_owned()),
             Target::Remedy => Some(REMEDY_FEED.to_owned()),
             Target::Sink(name) => Some(format!("{SINK_FEEDS}{name}")),

@@ -52,6 +52,20 @@ pub enum Action {
     /// Closes the connections of a device, on any node. The template gives its name or its client id.
     Disconnect(String),
     ResendDelta(ShadowName),
+    Hold(Hold),
+}
+
+/// Keeps a wired output of the rule's node at the rule's result.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with `output`, such as pump/run")]
+pub struct Hold {
+    pub output: String,
+    /// The time for which a result counts, such as `30s`. A rule on a timer needs none.
+    #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
+    pub lease: Option<String>,
+    /// The node writes the value again whenever the unit leaves it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub insist: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

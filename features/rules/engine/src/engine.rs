@@ -14,7 +14,7 @@ use crate::aside::Asides;
 use crate::judge::Judge;
 use crate::lineage::Tokens;
 use crate::placement::Cluster;
-use crate::request::Wish;
+use crate::request::{InStall, Wish};
 use crate::rows::{self, Stored};
 use crate::rule::{Counts, Round, Rule};
 use crate::strikes::Strikes;
@@ -61,6 +61,8 @@ pub struct Engine {
     modules: Runtime,
     tokens: Tokens,
     stored: Stored,
+    /// An earlier commit still waits for the disk.
+    is_disk_behind: bool,
     /// The changes for the end of the next round.
     pub(crate) commit: Commit,
 }
@@ -94,6 +96,7 @@ impl Engine {
             modules: Runtime::default(),
             tokens: Tokens::default(),
             stored: Stored::default(),
+            is_disk_behind: false,
             commit: Commit::default(),
         }
     }
@@ -178,6 +181,13 @@ impl Engine {
         }
     }
 
+    /// While a commit waits for a stalled disk, the rules only take entries from memory, and keep their changed state.
+    pub fn set_disk_behind(&mut self, is_behind: bool) {
+        if std::mem::replace(&mut self.is_disk_behind, is_behind) && !is_behind {
+            self.rules.values_mut().for_each(|rule| wake(&mut self.wakes, rule, Some(0)));
+        }
+    }
+
     pub fn has_rules(&self) -> bool {
         !self.rules.is_empty()
     }
@@ -202,13 +212,22 @@ impl Engine {
                 congestion: rule.congestion.clone(),
                 follows: rule.follows(),
                 starting: rule.program.as_ref().ok().filter(|_| rule.needs_held).cloned(),
+                in_stall: rule
+                    .program
+                    .as_ref()
+                    .map_or(InStall::Waits, |program| program.in_stall()),
                 has_stranded: rule.placement.as_ref().is_some_and(|one| one.has_stranded),
             }
         };
         let wishes: Vec<_> = due.take(ROUND_RULES).map(wish).collect();
         let has_window = |wish: &Wish| self.rules[&wish.feed].state.next_deadline_ms().is_some();
         let needs_sites = self.cluster.sites_due_ms <= now_ms && wishes.iter().any(has_window);
-        Request { wishes, needs_nodes: self.cluster.is_needed, needs_sites }
+        Request {
+            wishes,
+            needs_nodes: self.cluster.is_needed,
+            needs_sites,
+            is_disk_behind: self.is_disk_behind,
+        }
     }
 
     pub fn run(&mut self, mut input: Input, surroundings: &mut dyn Surroundings) -> Commit {
@@ -217,6 +236,9 @@ impl Engine {
         self.cluster.observe(input.nodes.take(), input.time);
         if let Some(sites) = input.sites.take() {
             self.cluster.observe_sites(&sites, now);
+        }
+        for name in surroundings.plant().take_resets() {
+            self.rules.get_mut(&*feed_of(&name)).into_iter().for_each(Rule::decide_anew);
         }
         let judge = Judge { settings: &self.settings, modules: &mut self.modules, surroundings };
         let mut round = Round {
@@ -258,8 +280,10 @@ impl Engine {
             let wake_ms = rule.wake_ms.map_or(earliest_ms, |wake_ms| wake_ms.min(earliest_ms));
             wake(&mut self.wakes, rule, Some(wake_ms));
         }
-        let changes = self.modules.take_changes().into_iter();
-        self.commit.rows.extend(changes.map(|(key, value)| (rows::module(&key), value)));
+        if !self.is_disk_behind {
+            let changes = self.modules.take_changes().into_iter();
+            self.commit.rows.extend(changes.map(|(key, value)| (rows::module(&key), value)));
+        }
         std::mem::take(&mut self.commit)
     }
 

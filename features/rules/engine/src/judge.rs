@@ -4,6 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use outpost_actors::cell::panic_text;
+use outpost_model::{Quality, Reading};
+use outpost_peripherals::plant::{NoPlant, Plant};
 use outpost_rule_sql::limits::{RESULT_BYTES_MAX, RESULTS_MAX};
 use outpost_rule_sql::{Closed, EvalError, Event, Host, Mended, Sources, State, Verdict};
 use outpost_wasm::{CallError, Input, Runtime};
@@ -24,6 +26,11 @@ pub trait Surroundings {
     fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, ShadowError>;
 
     fn random(&mut self) -> u64;
+
+    /// The wired devices of the node.
+    fn plant(&self) -> &dyn Plant {
+        &NoPlant
+    }
 
     /// The time of the last removal of a device that a topic or a value names, in milliseconds since 1970.
     fn passed_on_ms(&self, _names: &str) -> Option<u64> {
@@ -69,6 +76,8 @@ pub(crate) struct Judgement {
     pub outputs: Vec<Output>,
     /// The first action that has failed. The others were carried out.
     pub action_error: Option<String>,
+    /// The topic of a command that was left out, because it followed from a failed value.
+    pub withheld: Option<String>,
     pub log: Vec<String>,
     /// Describes the values of the payload that were unreadable.
     pub spoiled: Option<String>,
@@ -167,6 +176,8 @@ impl Judge<'_> {
             emitted: Vec::new(),
             log: Vec::new(),
             is_unavailable: false,
+            readings: Vec::new(),
+            is_blind: false,
         }
     }
 }
@@ -208,6 +219,10 @@ struct EventHost<'a> {
     emitted: Vec<Vec<u8>>,
     log: Vec<String>,
     is_unavailable: bool,
+    /// The wired inputs, as this event has first seen them.
+    readings: Vec<(String, Reading)>,
+    /// A decision has rested on a failed value.
+    is_blind: bool,
 }
 
 impl EventHost<'_> {
@@ -238,15 +253,49 @@ impl EventHost<'_> {
                 })
             }
         };
+        let withheld = self.withhold(&mut outputs);
+        for hold in program.holds() {
+            let evaluation = self.check_inputs(program, event).and_then(|()| match &verdict {
+                Ok(verdict) => Ok((*verdict, results.last().map(|result| &**result))),
+                Err(_) => Err("the rule has failed".to_owned()),
+            });
+            outputs.extend(hold.output(evaluation));
+        }
         Judgement {
             verdict,
             results,
             outputs,
             action_error,
+            withheld,
             log: self.log,
             spoiled: None,
             cpu_us: 0,
         }
+    }
+
+    /// Removes the unsafe commands of a blind decision, and returns the topic of the first.
+    fn withhold(&mut self, outputs: &mut Vec<Output>) -> Option<String> {
+        let plant = self.surroundings.plant();
+        let is_unsafe = |output: &mut Output| self.is_blind && output.is_unsafe(plant);
+        let withheld: Vec<_> = outputs.extract_if(.., is_unsafe).collect();
+        let topic = withheld.first()?.message.topic.to_string();
+        self.log.push(format!("a wired value has failed, so only the safe value goes to {topic}"));
+        Some(topic)
+    }
+
+    /// The reason why a holder must not decide. A rule that asks for the quality of an input handles that input itself.
+    fn check_inputs(&mut self, program: &Program, event: &Event<'_>) -> Result<(), String> {
+        for input in program.plan.inputs().iter().filter(|input| !input.is_checked) {
+            let Reading { quality, cause, .. } = self.wired(&input.name);
+            if quality != Quality::Good {
+                let cause = cause.map_or_default(|cause| format!(" ({cause})"));
+                return Err(format!("{} is {}{cause}", input.name, quality.name()));
+            }
+        }
+        if self.is_blind || event.is_withdrawal() {
+            return Err("a wired value of its rule has failed".to_owned());
+        }
+        Ok(())
     }
 
     /// Returns the first error.
@@ -268,7 +317,8 @@ impl EventHost<'_> {
                     ));
                 }
                 match step.output(&mut Source { event, result, host: self }, bytes_max) {
-                    Ok(output) => {
+                    Ok(None) => {}
+                    Ok(Some(output)) => {
                         bytes += output.message.topic.len() + output.message.payload.len();
                         outputs.push(output);
                     }
@@ -291,6 +341,20 @@ impl Host for EventHost<'_> {
                 EvalError::Rule(format!("the shadow of {thing:?} has not reached this node yet"))
             }
         })
+    }
+
+    fn wired(&mut self, input: &str) -> Reading {
+        if let Some((_, reading)) = self.readings.iter().find(|(name, _)| name == input) {
+            return reading.clone();
+        }
+        let failed = |cause| Reading { quality: Quality::Failed, cause, ..Reading::default() };
+        let reading = self.surroundings.plant().read(input).unwrap_or_else(|why| failed(Some(why)));
+        self.readings.push((input.to_owned(), reading.clone()));
+        reading
+    }
+
+    fn handle_blind_decision(&mut self) {
+        self.is_blind = true;
     }
 
     fn passed_on_ms(&self, names: &str) -> Option<u64> {

@@ -10,12 +10,14 @@
 mod action;
 mod aside;
 mod backlog;
+mod commands;
 mod commit;
 mod definition;
 mod engine;
 mod events;
 mod held;
 mod history;
+mod hold;
 mod judge;
 mod lineage;
 mod placement;
@@ -35,9 +37,11 @@ mod trial;
 mod wired;
 
 pub use aside::{ASIDE_PAGE_MAX, AsideRange, KeptAside};
+pub use commands::Wiring;
 pub use commit::{Commit, Receipt};
 pub use definition::{
-    Action, Definition, Property, Publish, Section, Setting, ShadowName, ShadowUpdate, check_name,
+    Action, Definition, Hold, Property, Publish, Section, Setting, ShadowName, ShadowUpdate,
+    check_name,
 };
 pub use engine::{Engine, Settings};
 pub use history::{History, Version};

@@ -10,6 +10,8 @@ use outpost_sites::Selector;
 use outpost_wasm::Catalog;
 
 use crate::action::Step;
+use crate::hold::HoldStep;
+use crate::request::InStall;
 use crate::rule::Condition;
 use crate::{Definition, Settings, events, held};
 
@@ -45,6 +47,11 @@ impl Program {
         };
         let steps: Box<[Step]> =
             definition.actions.iter().zip(1..).map(step).collect::<Result<_, _>>()?;
+        let is_local =
+            !plan.inputs().is_empty() || steps.iter().any(|it| matches!(it, Step::Hold(_)));
+        if is_local && definition.once {
+            return Err("a rule that reads or holds wired values belongs to their node; use --on instead of --once".into());
+        }
         let writes_shadows = steps.iter().any(Step::notifies_shadows);
         let mut timers = Vec::new();
         for (index, filter) in plan.filters().iter().enumerate() {
@@ -140,6 +147,23 @@ impl Program {
         self.check_modules(modules).map_err(Condition::Waiting)
     }
 
+    pub(crate) fn holds(&self) -> impl Iterator<Item = &HoldStep> {
+        self.steps
+            .iter()
+            .filter_map(|step| if let Step::Hold(hold) = step { Some(hold) } else { None })
+    }
+
+    pub(crate) fn in_stall(&self) -> InStall {
+        let is_live = |step: &Step| matches!(step, Step::Publish(_) | Step::Hold(_));
+        if self.definition.once || !self.steps.iter().any(is_live) {
+            InStall::Waits
+        } else if self.plan.window_length_ms() > 0 {
+            InStall::RunsInOrder
+        } else {
+            InStall::Runs
+        }
+    }
+
     pub(crate) fn has_remedies(&self) -> bool {
         self.steps.iter().any(Step::is_remedy)
     }
@@ -165,6 +189,12 @@ impl Program {
             Some(inner) if self.takes_ingest() || self.plan.matches(topic) => Some(inner),
             _ => self.plan.matches(topic).then_some(topic),
         }
+    }
+
+    /// Only a filter that ends in `/result` gets the outcomes of commands. A rule on `hw/#` would take them for values.
+    pub(crate) fn reads_outcome(&self, topic: &str) -> bool {
+        let mut filters = self.plan.filters().iter();
+        filters.any(|filter| filter.as_str().ends_with("/result") && filter.matches(topic))
     }
 
     pub(crate) fn feed(&self, name: &str) -> FeedSpec {

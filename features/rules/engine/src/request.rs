@@ -25,6 +25,8 @@ pub struct Request {
     pub(crate) wishes: Vec<Wish>,
     pub(crate) needs_nodes: bool,
     pub(crate) needs_sites: bool,
+    /// An earlier commit still waits for the disk.
+    pub(crate) is_disk_behind: bool,
 }
 
 #[derive(Debug)]
@@ -41,6 +43,18 @@ pub(crate) struct Wish {
     pub has_stranded: bool,
     /// The program of a rule that still needs the values which were held at its start.
     pub starting: Option<Arc<Program>>,
+    pub in_stall: InStall,
+}
+
+/// The work of a rule while the disk takes no write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InStall {
+    /// All its results need the disk.
+    Waits,
+    /// It takes the entries that are in memory.
+    Runs,
+    /// The same, unless entries wait for the disk, which its windows would lack.
+    RunsInOrder,
 }
 
 /// A receiver of results that is full, where `limits.queue_full` refuses publishers.
@@ -77,6 +91,13 @@ pub(crate) enum Reading {
         entries: Vec<FeedEntry>,
         is_all: bool,
     },
+    /// The disk takes no write, and the rule waits for it.
+    Stalled,
+    /// Entries from memory, while the disk takes no write.
+    Live {
+        entries: Vec<FeedEntry>,
+        is_all: bool,
+    },
     /// Entries that a quarantined rule looks at.
     Waiting(Vec<FeedEntry>),
     /// Entries from the outbox for this absent peer.
@@ -109,8 +130,9 @@ impl Request {
             if count >= ROUND_ENTRIES {
                 break;
             }
-            let reading = wish.read(shard);
+            let reading = wish.read_in_any_state(shard, self.is_disk_behind);
             if let Reading::Entries { entries, .. }
+            | Reading::Live { entries, .. }
             | Reading::Stranded { entries, .. }
             | Reading::Waiting(entries) = &reading
             {
@@ -139,6 +161,30 @@ impl Input {
 }
 
 impl Wish {
+    /// A stalled store gets one commit at a time, because the deletions of a backlog may give it room.
+    fn read_in_any_state(&self, shard: &mut Shard, is_disk_behind: bool) -> Reading {
+        let stored = (!is_disk_behind).then(|| self.read(shard));
+        let is_idle = |reading: &Reading| matches!(reading, Reading::Entries { entries, .. } if entries.is_empty());
+        if !shard.is_stalled() {
+            return stored.unwrap_or(Reading::Congested);
+        }
+        if self.in_stall == InStall::Waits
+            || self.looks_after.is_some()
+            || !stored.as_ref().is_none_or(is_idle)
+        {
+            return stored.unwrap_or(Reading::Stalled);
+        }
+        match shard.read_live(&self.feed, self.count) {
+            Ok(live) if live.has_waiting && self.in_stall == InStall::RunsInOrder => {
+                Reading::Stalled
+            }
+            Ok(live) => {
+                Reading::Live { is_all: live.entries.len() < self.count, entries: live.entries }
+            }
+            Err(error) => Reading::Unreadable(error),
+        }
+    }
+
     fn read(&self, shard: &mut Shard) -> Reading {
         if self.congestion.as_ref().is_some_and(|congestion| congestion.lasts(shard, &self.feed)) {
             return Reading::Congested;

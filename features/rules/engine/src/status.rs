@@ -17,7 +17,8 @@ use crate::{Engine, Program, Sample, Surroundings};
 
 const VERDICTS: [&str; 6] = ["fired", "filtered", "collected", "not_json", "empty", "failed"];
 
-const INCIDENTS: [&str; 11] = [
+const INCIDENTS: [&str; 12] = [
+    "commands_withheld",
     "forwarded",
     "spoiled",
     "takeovers",

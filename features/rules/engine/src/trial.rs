@@ -170,6 +170,7 @@ fn output(Output { target, message }: &Output) -> RuleOutput {
         Target::Subscribers => ("publish", &*message.topic),
         Target::Shadow => ("shadow", &*message.topic),
         Target::Sink(name) => ("sink", &**name),
+        Target::Hold { .. } => ("hold", &*message.topic),
         Target::Remedy => {
             let action = message.topic.to_string();
             let to = String::from_utf8_lossy(&message.payload);

@@ -159,6 +159,6 @@ mod tests {
         let action = json!({ "publish": { "topic": topic, "payload": payload } });
         let step = Step::compile(&serde_json::from_value(action).unwrap(), &plan).unwrap();
         let mut source = Source { event, result: &results.remove(0).into(), host: &mut NoHost };
-        step.output(&mut source, 1_024).map(|output| output.message)
+        step.output(&mut source, 1_024).map(|output| output.unwrap().message)
     }
 }

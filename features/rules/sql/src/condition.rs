@@ -20,10 +20,9 @@ impl Condition {
         reader.finish()?;
         let mut plan = Box::new(Plan::empty(&reader, Dialect::Aws));
         let mut expr = planner::condition(&mut plan, expr)?;
-        if plan.reads_shadows || !plan.modules.is_empty() {
-            return Err(
-                plan.error(expr.span, "only a rule can call a module or get_thing_shadow()")
-            );
+        if plan.reads_shadows || !plan.modules.is_empty() || !plan.inputs.is_empty() {
+            let why = "only a rule can call a module or get_thing_shadow(), or read wired()";
+            return Err(plan.error(expr.span, why));
         }
         let mut paths = Vec::new();
         number_paths(&mut expr, &plan.fields, &mut paths);

@@ -10,6 +10,7 @@ use crate::json::{self, Object};
 use crate::limits::{RESULT_BYTES_MAX, WORK_MAX};
 use crate::operators::{Arithmetic, Comparison};
 use crate::payload::{Payload, RECORDED};
+use crate::wired::is_test_of_failure;
 use crate::{Dialect, EvalError, Event, Host, Plan, Value, Wired};
 
 /// The work of a term beside the bytes of its value.
@@ -28,6 +29,10 @@ pub(crate) struct Scope<'a> {
     pub answers: Vec<(Span, Option<Value<'a>>)>,
     /// The first term whose failure leaves the selection without a result.
     pub fault: Option<&'a Expr>,
+    /// The failed wired values that the terms so far depend on.
+    pub failures: u32,
+    /// A term may give such a value.
+    may_fail: bool,
     work_left: usize,
     error: Option<EvalError>,
 }
@@ -44,6 +49,8 @@ impl<'a> Scope<'a> {
             elements: Vec::new(),
             answers: Vec::new(),
             fault: None,
+            failures: 0,
+            may_fail: event.wired.is_some() || plan.reads_shadows,
             work_left: WORK_MAX,
             error: None,
         }
@@ -86,7 +93,15 @@ impl<'a> Scope<'a> {
     }
 
     pub fn holds(&mut self, expr: &'a Expr) -> bool {
-        self.truth(expr) == Some(true)
+        self.decide(expr) == Some(true)
+    }
+
+    /// Like [`Self::truth`], for a condition that is no operand of another one.
+    fn decide(&mut self, expr: &'a Expr) -> Option<bool> {
+        let before = self.failures;
+        let truth = self.truth(expr);
+        self.note_decision(before);
+        truth
     }
 
     /// Three-valued logic, in which `None` is Undefined.
@@ -96,7 +111,9 @@ impl<'a> Scope<'a> {
             Op::And => self.junction(&expr.args, false),
             Op::Or => self.junction(&expr.args, true),
             Op::Not => self.truth(&expr.args[0]).map(|truth| !truth),
-            Op::Compare(comparison) => self.compare(comparison, &expr.args),
+            Op::Compare(comparison) => {
+                self.testing(expr, |scope| scope.compare(comparison, &expr.args))
+            }
             Op::In => self.is_in(&expr.args),
             _ => self.eval(expr).to_bool(),
         }
@@ -116,7 +133,21 @@ impl<'a> Scope<'a> {
             return Value::Undefined;
         }
         self.spend(TERM_WORK + value.size_bytes());
+        if self.may_fail {
+            self.note_value(expr, &value);
+        }
         value
+    }
+
+    /// Evaluates a term that may be a test for a failed value, which then does not count.
+    #[inline]
+    fn testing<T>(&mut self, expr: &Expr, evaluate: impl FnOnce(&mut Self) -> T) -> T {
+        let before = self.failures;
+        let result = evaluate(self);
+        if self.failures > before && is_test_of_failure(&expr.op, &expr.args) {
+            self.failures = before;
+        }
+        result
     }
 
     /// Evaluates a term from which members or elements are read.
@@ -146,9 +177,9 @@ impl<'a> Scope<'a> {
                 whole if whole.is_undefined() || whole.members().is_some() => whole,
                 whole => json::object([(&**name, whole)]),
             },
-            Op::And | Op::Or | Op::Not | Op::Compare(_) | Op::In => self.truth(expr).into(),
+            Op::And | Op::Or | Op::Not | Op::Compare(_) | Op::In => self.decide(expr).into(),
             Op::Case { subject } => self.case(*subject, args).into(),
-            Op::Call(function) => self.call(function, expr),
+            Op::Call(function) => self.testing(expr, |scope| scope.call(function, expr)),
             Op::Query(query) => self.nested(query, &args[0]).into(),
             Op::Const(_) | Op::Field(_) | Op::Member(_) | Op::Arithmetic(_) => self.eval(expr),
             Op::Name(_) | Op::Quoted(_) | Op::Named(_) | Op::Over { .. } => {
@@ -159,9 +190,14 @@ impl<'a> Scope<'a> {
 
     fn junction(&mut self, args: &'a [Expr], decisive: bool) -> Option<bool> {
         let mut result = Some(!decisive);
+        let before = self.failures;
         for arg in args {
+            let before_arg = self.failures;
             match self.truth(arg) {
-                Some(truth) if truth == decisive => return Some(decisive),
+                Some(truth) if truth == decisive => {
+                    self.failures = before + (self.failures - before_arg);
+                    return Some(decisive);
+                }
                 Some(_) => {}
                 None => result = None,
             }
@@ -216,7 +252,7 @@ impl<'a> Scope<'a> {
 
     fn is_in(&mut self, args: &'a [Expr]) -> Option<bool> {
         let value = self.eval(&args[0]);
-        if !self.is_emqx() && value.is_undefined() {
+        if value.is_undefined() && (!self.is_emqx() || !self.plan.inputs.is_empty()) {
             return None;
         }
         let mut result = Some(false);
@@ -296,7 +332,9 @@ impl<'a> Scope<'a> {
     }
 
     fn case(&mut self, has_subject: bool, args: &'a [Expr]) -> Option<Value<'a>> {
+        let before = self.failures;
         let subject = has_subject.then(|| self.eval(&args[0]));
+        self.note_decision(before);
         if subject == Some(Value::Undefined) && !self.is_emqx() {
             return None;
         }
@@ -330,7 +368,8 @@ impl<'a> Scope<'a> {
     }
 
     fn call(&mut self, function: &Function, expr: &'a Expr) -> Value<'a> {
-        let value = if function.calls_host {
+        // The host keeps each reading for the whole event, and each use of a failed one must count.
+        let value = if function.calls_host && function.names != "wired" {
             self.answer(function, expr)
         } else {
             self.run(function, &expr.args)

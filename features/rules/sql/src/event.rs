@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use outpost_model::{Message, MessageId, MessageProperties};
+use outpost_model::{Message, MessageId, MessageProperties, Quality, Reading};
 
 use crate::json::{self, Object};
 use crate::{EvalError, Held, Mended, Moment, Value, Wired};
@@ -44,6 +44,14 @@ pub trait Host {
     fn wasm(&mut self, module: &str, input: &[u8]) -> Result<Option<Vec<u8>>, EvalError>;
 
     fn random(&mut self) -> u64;
+
+    /// The newest reading of a wired resource of this node, such as `tank/level`.
+    fn wired(&mut self, _input: &str) -> Reading {
+        Reading { quality: Quality::Failed, ..Reading::default() }
+    }
+
+    /// A decision of the rule has rested on a wired value that has failed.
+    fn handle_blind_decision(&mut self) {}
 
     /// The time of the last removal of a device that a topic or a value names, in milliseconds since 1970.
     fn passed_on_ms(&self, _names: &str) -> Option<u64> {

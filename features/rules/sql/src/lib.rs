@@ -51,7 +51,7 @@ pub use json::Mended;
 pub use plan::{Plan, Verdict};
 pub use state::{Absence, Closed, Held, Moment, Sources, State, StateFigures, StateLimits, Step};
 pub use value::Value;
-pub use wired::Wired;
+pub use wired::{Wired, WiredInput};
 
 /// The names of all functions and windows, in lowercase. A name with two meanings comes twice.
 pub fn function_names() -> impl Iterator<Item = &'static str> {

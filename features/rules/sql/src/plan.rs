@@ -9,7 +9,7 @@ use crate::functions::jq::Filter;
 use crate::pattern::Pattern;
 use crate::state::{Absence, Closed, Program, Sources, State, StateLimits, Step};
 use crate::syntax::Reader;
-use crate::{CompileError, Dialect, EvalError, Event, Host, dialect, planner};
+use crate::{CompileError, Dialect, EvalError, Event, Host, WiredInput, dialect, planner};
 
 /// The limits of a state that lasts for one event.
 const UNLIMITED: StateLimits = StateLimits { bytes: usize::MAX, keys: usize::MAX };
@@ -30,6 +30,7 @@ pub struct Plan {
     pub(crate) event_columns: Vec<(Box<str>, Span)>,
     pub(crate) modules: Vec<Box<str>>,
     pub(crate) reads_shadows: bool,
+    pub(crate) inputs: Vec<WiredInput>,
     pub(crate) each: Option<Box<Each>>,
     pub(crate) query: Query,
     pub(crate) program: Option<Box<Program>>,
@@ -60,7 +61,13 @@ impl Plan {
             return plan(dialect, statement);
         }
         // A fault that no answer would mend comes before the question.
-        plan(Dialect::Emqx, statement.clone()).or_else(|_| plan(Dialect::Aws, statement))?;
+        let either =
+            plan(Dialect::Emqx, statement.clone()).or_else(|_| plan(Dialect::Aws, statement))?;
+        // Such a rule is from neither vendor, and has no payload that their names could mean.
+        let is_timer = |filter: &TopicFilter| filter.as_str().starts_with("$timer/");
+        if !either.inputs.is_empty() && either.filters.iter().all(is_timer) {
+            return Ok(either);
+        }
         Err(CompileError {
             ambiguous: true,
             ..CompileError::at(text, Span::default(), dialect::QUESTION)
@@ -117,6 +124,18 @@ impl Plan {
 
     pub fn reads_shadows(&self) -> bool {
         self.reads_shadows
+    }
+
+    /// The arguments of `wired()` and `quality()`.
+    pub fn inputs(&self) -> &[WiredInput] {
+        &self.inputs
+    }
+
+    /// Lets each `changed` take its next value for a change.
+    pub fn forget_changes(&self, state: &mut State) {
+        if let Some(program) = &self.program {
+            program.forget_changes(state);
+        }
     }
 
     /// Whether the rule has a window or a function with state.
@@ -283,6 +302,7 @@ impl Plan {
             event_columns: Vec::new(),
             modules: Vec::new(),
             reads_shadows: false,
+            inputs: Vec::new(),
             each: None,
             query: Query::default(),
             program: None,

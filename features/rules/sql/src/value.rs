@@ -249,7 +249,8 @@ impl<'a> Value<'a> {
         text.starts_with('{').then(|| json::members_by_key(text))
     }
 
-    pub(crate) fn member(&self, key: &str) -> Self {
+    #[must_use]
+    pub fn member(&self, key: &str) -> Self {
         self.part(|text| json::member(text, key))
     }
 

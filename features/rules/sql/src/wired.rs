@@ -1,13 +1,16 @@
 //! The values of wired devices in a rule: a bit is 1 or 0 in each computation, and a failed value is an unknown number.
 //!
 //! A number on a topic stays text in a result, and is a number in each operator. Its withdrawal is the empty text.
+//!
+//! A scope counts the failed values that it reads. A decision during which that count rises is *blind*, and the host then lets
+//! only safe commands pass. A test for the failure itself is not blind, nor is an `AND` or `OR` that another operand decides.
 
 use minicbor::{Decode, Encode};
 
 use crate::eval::Scope;
 use crate::expr::{Expr, Op};
 use crate::operators::{Arithmetic, Comparison};
-use crate::{Event, Value};
+use crate::{Event, Plan, Value};
 
 /// The type that a wired device has given to a payload. The payload of a text resource has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -20,12 +23,24 @@ pub enum Wired {
     Record,
 }
 
+/// A wired resource that a rule reads live.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WiredInput {
+    /// Such as `tank/level`.
+    pub name: Box<str>,
+    /// The rule asks for its quality, and so handles its failure itself.
+    pub is_checked: bool,
+}
+
+/// The payload of the end of a window over wired values.
+const WINDOW: &[u8] = b"{}";
+
 type Operands = (Value<'static>, Value<'static>);
 
 impl Event<'_> {
     /// The end of a window has no payload, and must not count as a withdrawal.
     pub fn window(wired: Option<Wired>) -> Self {
-        Self { wired, payload: if wired.is_some() { b"{}" } else { b"" }, ..Self::default() }
+        Self { wired, payload: if wired.is_some() { WINDOW } else { b"" }, ..Self::default() }
     }
 
     /// Whether the message only says that a wired value has failed.
@@ -43,7 +58,50 @@ impl Event<'_> {
     }
 }
 
+impl Plan {
+    pub(crate) fn add_input(&mut self, name: &str, is_checked: bool) -> Result<(), String> {
+        if name.split('/').count() != 2 || name.split('/').any(str::is_empty) {
+            return Err(format!("{name:.80?} is no wired value; write 'DEVICE/RESOURCE'"));
+        }
+        match self.inputs.iter_mut().find(|input| *input.name == *name) {
+            Some(input) => input.is_checked |= is_checked,
+            None => self.inputs.push(WiredInput { name: name.into(), is_checked }),
+        }
+        Ok(())
+    }
+}
+
 impl Scope<'_> {
+    /// Whether the event is from a wired device, or the rule reads one live.
+    #[inline]
+    pub fn has_wired(&self) -> bool {
+        self.event.wired.is_some() || !self.plan.inputs.is_empty()
+    }
+
+    /// Counts the value of a term if it is a failed reading, an aggregate of such, or one in the shadow of a wired device.
+    #[inline(never)]
+    pub fn note_value(&mut self, term: &Expr, value: &Value<'_>) {
+        let is_window = self.event.wired.is_some() && self.event.payload == WINDOW;
+        let is_failed = match term.op {
+            Op::Member(_) | Op::Index if *value == Value::Null && is_looked_up(term) => true,
+            Op::Slot(_) if is_window => value.is_undefined() || self.is_failed(value),
+            Op::Field(_) | Op::Member(_) | Op::Index | Op::Column(_) | Op::Element(_) => {
+                self.is_failed(value)
+            }
+            Op::Star | Op::Document => self.event.is_withdrawal(),
+            _ => false,
+        };
+        self.failures += u32::from(is_failed);
+    }
+
+    /// Tells the host if a failed value was read since the count was `before`.
+    #[inline]
+    pub fn note_decision(&mut self, before: u32) {
+        if self.failures > before {
+            self.host.handle_blind_decision();
+        }
+    }
+
     /// Whether a value stands for a reading that has failed.
     #[inline]
     pub fn is_failed(&self, value: &Value<'_>) -> bool {
@@ -66,6 +124,9 @@ impl Scope<'_> {
         terms: &[Expr],
         operands: [&Value<'_>; 2],
     ) -> bool {
+        if !self.plan.inputs.is_empty() && operands.iter().any(|value| value.is_undefined()) {
+            return true;
+        }
         if !operands.iter().any(|value| self.is_failed(value)) {
             return false;
         }
@@ -95,7 +156,7 @@ impl Scope<'_> {
     /// Both operands as numbers, if the event is from a wired device and both are numbers or bits.
     #[inline]
     fn wired_numbers(&self, left: &Value<'_>, right: &Value<'_>) -> Option<Operands> {
-        self.event.wired?;
+        self.has_wired().then_some(())?;
         Some((self.wired_number(left)?, self.wired_number(right)?))
     }
 
@@ -127,14 +188,36 @@ impl Scope<'_> {
     /// A number or a bit of a wired device, as a number.
     #[inline(never)]
     pub fn wired_number(&self, value: &Value<'_>) -> Option<Value<'static>> {
-        let parsed = match (self.event.wired?, value) {
-            (Wired::Number, Value::Text(text)) => Value::parse(text.as_bytes())?,
+        let parsed = match (self.event.wired, value) {
+            _ if !self.has_wired() => return None,
+            (Some(Wired::Number), Value::Text(text)) => Value::parse(text.as_bytes())?,
             (_, other) => other.borrowed(),
         };
         match parsed {
             Value::Bool(bit) => Some(Value::Int(bit.into())),
             number => number.is_number().then(|| number.into_owned()),
         }
+    }
+}
+
+/// Whether a term only asks if a value has failed: `t = null`, `payload <> ''` or `isNull(t)`.
+pub(crate) fn is_test_of_failure(op: &Op, terms: &[Expr]) -> bool {
+    let is_gap = |value: &Value<'_>| *value == Value::Null || value.as_str() == Some("");
+    match op {
+        Op::Compare(comparison) => {
+            comparison.is_equality() && terms.iter().filter_map(Expr::constant).any(is_gap)
+        }
+        Op::Call(function) => function.names.starts_with("is"),
+        _ => false,
+    }
+}
+
+/// Whether a term is a part of a shadow. A stored shadow has no nulls.
+fn is_looked_up(term: &Expr) -> bool {
+    match &term.op {
+        Op::Member(_) | Op::Index => is_looked_up(&term.args[0]),
+        Op::Call(function) => function.names.ends_with("shadow"),
+        _ => false,
     }
 }
 

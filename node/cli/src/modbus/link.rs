@@ -4,7 +4,9 @@ use std::path::Path;
 
 use clap::Args;
 use outpost_api::Route as _;
-use outpost_api::features::hardware::{HardwareDevice, ListHardware};
+use outpost_api::features::hardware::{
+    HardwareDevice, ListHardware, ListNodeHardware, NodeHardwareQuery,
+};
 use outpost_api::features::modbus::{
     ModbusFailure, ReadRegisters, RegisterReadQuery, RegisterWriteQuery, WriteRegisters,
 };
@@ -59,7 +61,13 @@ pub struct Line {
 
 pub enum Link<'a> {
     Direct(Box<DirectPort>),
-    Node { api: &'a Api, device: String, timeout_ms: Option<u32> },
+    /// `site`: the node that has the device, if it is another one. Only reads go there.
+    Node {
+        api: &'a Api,
+        device: String,
+        timeout_ms: Option<u32>,
+        site: Option<&'a str>,
+    },
 }
 
 impl Line {
@@ -77,6 +85,15 @@ impl Target {
     /// Opens the link for one read or write.
     pub fn open(&self) -> Result<Link<'_>, Failure> {
         self.open_with(self.serial()?, self.line.timeout_ms, 100)
+    }
+
+    /// Opens the link for reads at another node.
+    pub fn open_at<'a>(&'a self, site: &'a str) -> Result<Link<'a>, Failure> {
+        if port_of(&self.port).is_some() || self.line.direct {
+            let hint = format!("`outpost hardware ls --site {site}` lists its devices");
+            return Err(Failure::usage("--site needs the name of a device, and no port").and(&hint));
+        }
+        self.through_node(&self.port, self.line.timeout_ms, Some(site))
     }
 
     /// Each combination of the serial settings.
@@ -106,12 +123,12 @@ impl Target {
             if self.line.direct {
                 return Err(Failure::usage("--direct needs a port, such as tcp://HOST:502"));
             }
-            return self.through_node(&self.port, timeout_ms);
+            return self.through_node(&self.port, timeout_ms, None);
         };
         let mut refusal = None;
         if !self.line.direct {
             match self.owner(&port) {
-                Ok(Some(device)) => return self.through_node(&device, timeout_ms),
+                Ok(Some(device)) => return self.through_node(&device, timeout_ms, None),
                 // A port of another machine must not be mistaken for the local one of that name.
                 Ok(None) if self.line.api.url.is_some() => {
                     let cause = format!("the node has no Modbus device on {port}");
@@ -169,14 +186,19 @@ impl Target {
         }
     }
 
-    fn through_node(&self, device: &str, timeout_ms: Option<u32>) -> Result<Link<'_>, Failure> {
+    fn through_node<'a>(
+        &'a self,
+        device: &str,
+        timeout_ms: Option<u32>,
+        site: Option<&'a str>,
+    ) -> Result<Link<'a>, Failure> {
         if self.line.is_serial() || self.line.rtu {
             return Err(Failure::usage(format!(
                 "a node owns this port, with the settings of its device {device}; leave out --baud, --parity, \
                  --stop-bits, --rs485 and --rtu, or take the port's devices out of the configuration"
             )));
         }
-        Ok(Link::Node { api: &self.line.api, device: device.to_owned(), timeout_ms })
+        Ok(Link::Node { api: &self.line.api, device: device.to_owned(), timeout_ms, site })
     }
 
     /// A Modbus device of the node on this port.
@@ -212,9 +234,12 @@ impl Link<'_> {
     pub fn unit(&self, target: &Target, given: Option<u8>) -> Result<u8, Failure> {
         match (self, given) {
             (_, Some(unit)) => Ok(unit),
-            (Self::Node { api, device, .. }, None) if *device == target.port => {
-                let devices = api.call(ListHardware::call())?.devices;
-                let found = devices.into_iter().find(|one| one.name == *device);
+            (Self::Node { api, device, site, .. }, None) if *device == target.port => {
+                let list = match site.map(|node| NodeHardwareQuery { node: node.to_owned() }) {
+                    Some(query) => api.call(ListNodeHardware::call().query(&query))?,
+                    None => api.call(ListHardware::call())?,
+                };
+                let found = list.devices.into_iter().find(|one| one.name == *device);
                 Ok(found.and_then(|one| one.address).unwrap_or(1))
             }
             _ => Ok(1),
@@ -223,9 +248,11 @@ impl Link<'_> {
 
     /// Sends one request. An error is one of the port or of the node.
     pub fn ask(&mut self, unit: u8, request: Request) -> Result<Outcome, Failure> {
-        let (api, device, timeout_ms) = match self {
+        let (api, device, timeout_ms, site) = match self {
             Self::Direct(line) => return line.ask(unit, request).map_err(Failure::new),
-            Self::Node { api, device, timeout_ms } => (*api, device.as_str(), *timeout_ms),
+            Self::Node { api, device, timeout_ms, site } => {
+                (*api, device.as_str(), *timeout_ms, *site)
+            }
         };
         let unit = Some(unit);
         let name = |table| Some(raw::name_of(&raw::TABLES, &table).to_owned());
@@ -233,7 +260,8 @@ impl Link<'_> {
             Request::Read { table, address, count } => {
                 let table = name(table);
                 let count = Some(count);
-                let query = RegisterReadQuery { unit, table, address, count, timeout_ms };
+                let node = site.map(str::to_owned);
+                let query = RegisterReadQuery { node, unit, table, address, count, timeout_ms };
                 let read = api.call(ReadRegisters::call().at(device).query(&query))?;
                 return Ok(match (read.failure, read.exception) {
                     (None, _) => Ok(read.values),

@@ -15,7 +15,8 @@ use crate::output::{self, Paint};
 #[command(after_help = "Example:
   outpost modbus read tcp://10.0.0.7:502 40011
   outpost modbus read /dev/ttyUSB0 0 --baud 19200 --unit 7 --table input --count 10
-  outpost modbus read meter 10 --type f32 --order CDAB")]
+  outpost modbus read meter 10 --type f32 --order CDAB
+  outpost modbus read meter 10 --site hall")]
 pub struct Read {
     #[command(flatten)]
     target: Target,
@@ -24,6 +25,9 @@ pub struct Read {
     /// List this many values; for a text, the number of its registers
     #[arg(short = 'n', long, value_parser = clap::value_parser!(u16).range(1..=2_000))]
     count: Option<u16>,
+    /// The site, or the other member, that has the device
+    #[arg(long, value_name = "NAME")]
+    site: Option<String>,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -32,7 +36,10 @@ pub struct Read {
 impl Read {
     pub fn run(self) -> Result<(), Failure> {
         let (table, address) = self.place.locate(false)?;
-        let mut link = self.target.open()?;
+        let mut link = match &self.site {
+            Some(site) => self.target.open_at(site)?,
+            None => self.target.open()?,
+        };
         let unit = link.unit(&self.target, self.place.unit)?;
         let is_survey = self.count.is_none() && self.place.format.is_none() && !table.holds_bits();
         let format = match self.place.format {

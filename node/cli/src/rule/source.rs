@@ -46,6 +46,15 @@ pub struct Source {
     /// Action: send the delta of this thing's shadow again, such as '${device}'
     #[arg(long, value_name = "THING")]
     resend_delta: Vec<String>,
+    /// Action: keep this wired output at the result, and at its safe value while an input fails
+    #[arg(long, value_name = "DEVICE/RESOURCE")]
+    hold: Vec<String>,
+    /// The time for which a result holds the output, such as 2m [default on a timer: three periods]
+    #[arg(long = "for", value_name = "TIME", requires = "hold")]
+    lease: Option<String>,
+    /// Write a held value again whenever the unit leaves it; only for a machine with its own hand switch
+    #[arg(long, requires = "hold")]
+    insist: bool,
     /// Run only on these nodes; with --once, on one of them
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', conflicts_with = "sites")]
     on: Vec<String>,
@@ -145,6 +154,8 @@ impl Source {
         actions.extend(
             self.resend_delta.iter().map(|thing| json!({ "resend_delta": { "thing": thing } })),
         );
+        let hold = |output| json!({ "hold": { "output": output, "for": self.lease, "insist": self.insist } });
+        actions.extend(self.hold.iter().map(hold));
         actions
     }
 }

@@ -5,8 +5,8 @@ import * as ui from "../../lib/widgets.js";
 import { leaves, shadowRequest } from "../shadows.js";
 import { control, outputs, positions } from "./outputs.js";
 
-export function controls({ name, has_shadow }, shadow, unit) {
-  const all = unit ? outputs(unit, shadow) : desiredValues(name, shadow);
+export function controls({ name, node, has_shadow }, shadow, unit) {
+  const all = unit ? outputs(unit, shadow, node) : desiredValues(name, shadow);
   const edit = ui.link("Edit as JSON", "device", { name, tab: "shadow" });
   const none = unit
     ? "This device has no outputs."

@@ -3,7 +3,7 @@
 import { post } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { reading, time } from "../../lib/format.js";
-import { run, toggle } from "../../lib/forms.js";
+import { dangerButton, run, toggle } from "../../lib/forms.js";
 import { hasRole, now } from "../../lib/state.js";
 import * as ui from "../../lib/widgets.js";
 
@@ -73,10 +73,27 @@ export function control(name, value, remark, isWaiting, send) {
   );
 }
 
-export function outputs(unit, shadow) {
+export function outputs(unit, shadow, node) {
   const notes = shadow?.state.reported?.unconfirmed;
   const writable = unit.resources.filter(({ writable }) => writable);
-  return writable.map((resource) => output(resource, notes?.[resource.name]));
+  return writable.flatMap((resource) => [
+    output(resource, notes?.[resource.name]),
+    holder(`${unit.name}/${resource.name}`, resource, node),
+  ]);
+}
+
+/** The rule that holds an output, and the way back from hand. */
+function holder(name, { holder: rule, hand, wanted }, node) {
+  if (!rule) return null;
+  const link = ui.link(rule, "rules", { name: rule });
+  const key = `${name} holder`;
+  if (!hand) return h("p.holder", { key }, "Held by ", link, ". Setting it takes it in hand.");
+  const wants = wanted == null ? "" : ` wants ${reading(wanted)}`;
+  const giveBack = dangerButton("Give back", `Give ${name} back to ${rule}? It may start.`, () =>
+    post("cluster/hardware/auto", { node, output: name }),
+  );
+  const text = [`In hand, because ${hand}. Rule `, link, `${wants || " holds it"}. `];
+  return h("p.holder.warn", { key }, text, hasRole("operator") && giveBack);
 }
 
 /** The switch of a device that has one output, for its row in the list. */
@@ -92,10 +109,10 @@ export function mainSwitch(unit) {
 /** The resources without a value, and those that lack their desired value. */
 export function failingResources(unit, shadow) {
   const notes = shadow?.state.reported?.unconfirmed;
-  const failing = (unit?.resources ?? []).flatMap(({ name, error }) => {
+  const failing = (unit?.resources ?? []).flatMap(({ name, error, hand, problem }) => {
     const note = notes?.[name];
     const missed = note?.state === "failed" && `${desiredRemark(note)}: ${note.cause}`;
-    return [error, missed].filter(Boolean).map((error) => ({ name, error }));
+    return [error, missed || (!hand && problem)].filter(Boolean).map((error) => ({ name, error }));
   });
   const line = ({ name, error }) => h("li", {}, h("b", {}, name), `: ${error}`);
   return (

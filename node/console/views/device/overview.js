@@ -91,6 +91,8 @@ function remedies(
     connected && id && dangerButton("Disconnect", `Disconnect ${id}?`, () => disconnect(id, node));
   switch (cause) {
     case "stuck": {
+      // The banner of the failing outputs has the cause.
+      if (unit && waiting.length === 0) return null;
       const withdraw = async () => {
         for (const path of unapplied(shadow)) await desire(name, path, "null");
       };

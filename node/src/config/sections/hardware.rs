@@ -48,6 +48,8 @@ section! {
         pub debounce_ms: u32 = 10, if Range(0, 10_000);
         /// The safe state of an output: at the start, at an orderly stop, and after a failure of its driver.
         pub initial: bool = false;
+        /// The value of an output when its rule cannot decide, by resource: `{ run = 0 }`. `"keep"` leaves the output as it is.
+        pub safe: Map<String, Value> = Map::new();
         /// Prefix of the topics `<topic_prefix>/<name>/<resource>` and `…/set`.
         pub topic_prefix: String = "hw".into();
         /// The bus or line: a device file, `usb:VENDOR:PRODUCT:SERIAL` or `tcp://HOST:PORT`.

@@ -6,7 +6,7 @@ use outpost_actors::shard::ActorInfo;
 use outpost_api::features::hardware::{
     HardwareDevice, HardwareList, HardwareResource, HardwareRetried, ListHardware, RetryHardware,
 };
-use outpost_hardware::{COMMANDS_WAITING_MAX, DeviceState, DeviceStatus, Hardware};
+use outpost_hardware::{COMMANDS_WAITING_MAX, DeviceState, DeviceStatus, Hardware, OutputStatus};
 use outpost_model::Quality;
 
 use super::{DEVICE_ROLE, ROLE};
@@ -39,7 +39,14 @@ async fn retry(
 pub(super) fn describe(device: &DeviceStatus) -> HardwareDevice {
     let resources =
         device.resources.iter().zip(&device.readings).map(|((resource, value), reading)| {
+            let output = device.outputs.iter().find(|output| output.resource == resource.name);
+            let OutputStatus { holder, wanted, hand, problem, .. } =
+                output.cloned().unwrap_or_default();
             HardwareResource {
+                holder,
+                wanted: wanted.map(|value| value.to_json()),
+                hand,
+                problem,
                 error: reading.cause.clone().filter(|_| reading.quality == Quality::Failed),
                 read_ms: reading.time_ms,
                 name: resource.name.clone(),

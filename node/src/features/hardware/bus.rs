@@ -6,16 +6,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use outpost_actors::broker::Broker;
 use outpost_actors::held::Pace;
-use outpost_actors::rules::{WIRED_CONTENT, WIRED_TEXT_CONTENT};
+use outpost_actors::rules::{OUTCOME_CONTENT, RULE_PROPERTY, WIRED_CONTENT, WIRED_TEXT_CONTENT};
 use outpost_actors::shard::LocalPublish;
 use outpost_hardware::{Bus, BusFull, BusMessage, Held};
-use outpost_model::{Date, TopicFilter};
+use outpost_model::{Date, Message, TopicFilter};
 use outpost_store::disk::DiskStore;
 use outpost_store::{Op, Space, Store};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::warn;
 
+use super::names::{Claim, Names};
 use crate::mqtt::data_thread::DataThreadHandle;
 
 /// Messages that may wait for one device. When the queue is full, the newest message is dropped and counted in
@@ -23,10 +24,17 @@ use crate::mqtt::data_thread::DataThreadHandle;
 /// old commands.
 pub const DEVICE_MESSAGES_MAX: usize = 64;
 
+/// No rule has a longer name.
+const RULE_NAME_BYTES: usize = 64;
+
 /// The prefix of the rows of totals, in `Space::Meta`.
 const TOTALS: &str = "hardware_total/";
 
+/// The prefix of the rows with the state of each device's outputs, in `Space::Meta`.
+const OUTPUTS: &str = "hardware_outputs/";
+
 pub struct HardwareBus {
+    names: Arc<Names>,
     data_thread: DataThreadHandle,
     store: Arc<DiskStore>,
     /// The number of messages that the shard has refused, by the root of their device's topics.
@@ -34,11 +42,19 @@ pub struct HardwareBus {
 }
 
 impl HardwareBus {
-    pub fn new(data_thread: DataThreadHandle, store: Arc<DiskStore>) -> Self {
-        Self { data_thread, store, refused: Arc::default() }
+    pub(super) fn new(
+        data_thread: DataThreadHandle,
+        store: Arc<DiskStore>,
+        names: Arc<Names>,
+    ) -> Self {
+        Self { names, data_thread, store, refused: Arc::default() }
     }
 
-    fn send(&self, message: LocalPublish) -> Result<(), BusFull> {
+    fn send(&self, mut message: LocalPublish) -> Result<(), BusFull> {
+        if self.names.is_elsewhere(&message.topic) {
+            message.here_only = true;
+            message.retain = false;
+        }
         let topic = message.topic.clone();
         let refused = Arc::clone(&self.refused);
         let sent = self.data_thread.try_with(move |shard, now| {
@@ -69,6 +85,17 @@ impl Bus for HardwareBus {
         let mut message = typed(topic, payload, true, content_type);
         Pace::new(held.interval_ms, held.heartbeat_s)
             .mark(message.properties.get_or_insert_default());
+        self.send(message)
+    }
+
+    fn publish_result(
+        &self,
+        topic: &str,
+        payload: Bytes,
+        correlation: Option<Bytes>,
+    ) -> Result<(), BusFull> {
+        let mut message = typed(topic, payload, false, OUTCOME_CONTENT);
+        message.properties.get_or_insert_default().correlation_data = correlation;
         self.send(message)
     }
 
@@ -117,6 +144,21 @@ impl Bus for HardwareBus {
         self.store.submit(vec![row]).map(drop).map_err(|_| BusFull)
     }
 
+    fn outputs(&self, device: &str) -> Result<Option<Vec<u8>>, String> {
+        let row = self.store.get(Space::Meta, format!("{OUTPUTS}{device}").as_bytes());
+        let row = row.map_err(|why| format!("cannot read the state of its outputs: {why}"))?;
+        Ok(row.map(|row| row.to_vec()))
+    }
+
+    fn store_outputs(&self, device: &str, row: Option<Vec<u8>>) -> Result<(), BusFull> {
+        let key = format!("{OUTPUTS}{device}").into_bytes().into();
+        let change = match row {
+            Some(row) => Op::Put(Space::Meta, key, row.into()),
+            None => Op::Delete(Space::Meta, key),
+        };
+        self.store.submit(vec![change]).map(drop).map_err(|_| BusFull)
+    }
+
     fn subscribe(&self, filter: &str) -> mpsc::Receiver<BusMessage> {
         let (to_device, device) = mpsc::channel(DEVICE_MESSAGES_MAX);
         let Ok(filter) = TopicFilter::new(filter.to_owned()) else {
@@ -126,6 +168,7 @@ impl Bus for HardwareBus {
             return device;
         };
         let broker = self.data_thread.clone();
+        let names = Arc::clone(&self.names);
         tokio::spawn(async move {
             let Ok(mut messages) = broker.subscribe(filter, DEVICE_MESSAGES_MAX).await else {
                 return;
@@ -136,19 +179,40 @@ impl Bus for HardwareBus {
                     () = to_device.closed() => None,
                 };
                 let Some(message) = message else { return };
-                let topic = message.topic.to_string();
-                let payload = message.payload.clone();
-                let is_retained = message.retain;
+                let refusal = match names.claim(&message.topic, message.id.node) {
+                    Claim::Own => None,
+                    Claim::Foreign => continue,
+                    Claim::Ambiguous(why) => Some(why),
+                };
+                let command = BusMessage { refusal, ..command_of(&message) };
                 // The shard's clock of ages is independent of this machine's wall clock, and of a peer's.
                 let age = broker.with(move |shard, now| shard.age_ms(&message, now));
                 let Ok(age_ms) = age.await else { return };
-                if to_device.send(BusMessage { topic, payload, age_ms, is_retained }).await.is_err()
-                {
+                if to_device.send(BusMessage { age_ms, ..command }).await.is_err() {
                     return;
                 }
             }
         });
         device
+    }
+}
+
+/// The message that says that a value is unknown.
+pub(super) fn withdrawal(topic: &str) -> LocalPublish {
+    typed(topic, Bytes::new(), false, WIRED_CONTENT)
+}
+
+fn command_of(message: &Message) -> BusMessage {
+    let properties = message.properties.as_deref();
+    let mut user = properties.into_iter().flat_map(|all| &all.user);
+    let rule = user.find(|(key, _)| **key == *RULE_PROPERTY).map(|(_, name)| name.to_string());
+    BusMessage {
+        topic: message.topic.to_string(),
+        payload: message.payload.clone(),
+        is_retained: message.retain,
+        rule: rule.filter(|name| name.len() <= RULE_NAME_BYTES),
+        correlation: properties.and_then(|all| all.correlation_data.clone()),
+        ..BusMessage::default()
     }
 }
 

@@ -161,6 +161,7 @@ pub(super) fn device_config(device: &Device) -> DeviceConfig {
         },
         debounce_ms: device.debounce_ms,
         initial: device.initial,
+        safe: device.safe.clone().into_iter().collect(),
         topic_prefix: device.topic_prefix.clone(),
         port: device.port.clone(),
         address: device.address,

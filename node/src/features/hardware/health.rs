@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use outpost_hardware::{DeviceState, DeviceStatus, Hardware, Report, Resource};
+use outpost_hardware::{DeviceState, DeviceStatus, Hardware, OutputStatus, Report, Resource};
 use outpost_health::{Expect, Sample};
 use outpost_model::{Quality, Reading};
 
@@ -20,7 +20,7 @@ pub(super) async fn report((hardware, things, mut live): (Hardware, Things, Live
     loop {
         let facts = facts(&node, &hardware.devices());
         for (name, pair) in &facts {
-            let before: Option<[Fact; 2]> = told.remove(name);
+            let before: Option<[Fact; 3]> = told.remove(name);
             let is_new = |fact: &&Fact| before.as_ref().is_none_or(|it| !it.contains(fact));
             pair.iter().filter(is_new).for_each(|fact| things.tell(name, fact.clone()));
         }
@@ -37,7 +37,7 @@ pub(super) async fn report((hardware, things, mut live): (Hardware, Things, Live
     }
 }
 
-fn facts(node: &str, devices: &[DeviceStatus]) -> BTreeMap<String, [Fact; 2]> {
+fn facts(node: &str, devices: &[DeviceStatus]) -> BTreeMap<String, [Fact; 3]> {
     let mut sharing = BTreeMap::<&str, usize>::new();
     devices.iter().for_each(|device| *sharing.entry(&device.port).or_default() += 1);
     let fact = |device: &DeviceStatus| {
@@ -51,9 +51,18 @@ fn facts(node: &str, devices: &[DeviceStatus]) -> BTreeMap<String, [Fact; 2]> {
         };
         let bus = (sharing[&*device.port] > 1).then(|| format!("{node}:{}", device.port));
         let cause = device.last_cause.clone().filter(|_| wire != Wire::Up).unwrap_or_default();
-        (thing(node, &device.config.name), [Fact::Wired { bus, wire, cause }, polled(device)])
+        let facts = [Fact::Wired { bus, wire, cause }, polled(device), outputs(device)];
+        (thing(node, &device.config.name), facts)
     };
     devices.iter().map(fact).collect()
+}
+
+fn outputs(device: &DeviceStatus) -> Fact {
+    let failed = device.outputs.iter().find(|output| output.is_failure);
+    let describe = |output: &OutputStatus| {
+        Some(format!("the value for {}: {}", output.resource, output.problem.as_ref()?))
+    };
+    Fact::Outputs { failure: failed.and_then(describe) }
 }
 
 fn polled(device: &DeviceStatus) -> Fact {

@@ -6,6 +6,9 @@ mod config;
 mod edgex;
 mod export;
 mod health;
+mod names;
+mod plant;
+mod problems;
 mod registers;
 mod remote;
 mod shadow;
@@ -21,11 +24,12 @@ use outpost_actors::shard::{ActorInfo, ShardConfig};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_hardware::{Boards, DeviceStatus, Drivers, Hardware, SharedBus};
 use outpost_model::{Meter, Observe};
+use outpost_problems::ListedProblem;
 use tokio::sync::Mutex;
 use tracing::warn;
 
 use crate::config::{Checks, Config, OwnDrivers};
-use crate::feature::{Configured, Context, Feature};
+use crate::feature::{Configured, Context, Feature, WiredPlant};
 use crate::http::BoxFuture;
 use crate::reload::LiveConfig;
 use crate::system::blocking::spawn_blocking;
@@ -33,6 +37,7 @@ use crate::things::Things;
 use bus::HardwareBus;
 pub use config::{hardware_config, wired_devices};
 use export::Exports;
+use names::Names;
 use shadow::Shadows;
 
 /// Role and name of the devices' supervisor.
@@ -44,6 +49,7 @@ pub struct Devices {
     exports: Exports,
     faults: edgex::Faults,
     live: LiveConfig,
+    names: Arc<Names>,
     remote: Arc<remote::Remote>,
     shadows: Arc<Mutex<Shadows>>,
     things: Things,
@@ -72,8 +78,10 @@ impl Devices {
         boards: &Boards,
         own: &OwnDrivers,
     ) -> Result<Self, String> {
-        let bus: SharedBus =
-            Arc::new(HardwareBus::new(node.data_thread.clone(), Arc::clone(node.store)));
+        let names = Names::new(node);
+        let bus =
+            HardwareBus::new(node.data_thread.clone(), Arc::clone(node.store), Arc::clone(&names));
+        let bus: SharedBus = Arc::new(bus);
         let (config, faults) = config::with_faults(node.config);
         let hardware = Hardware::new(
             &config,
@@ -102,10 +110,18 @@ impl Devices {
             exports,
             faults,
             live: node.live.clone(),
+            names,
             shadows,
             things: node.things.clone(),
             tasks: TaskGroup::default(),
         })
+    }
+
+    #[cfg_attr(not(feature = "rules"), expect(dead_code, reason = "only rules use it"))]
+    pub(crate) fn plant(&self) -> Arc<dyn WiredPlant> {
+        let node = self.live.borrow().node.name.clone();
+        let names = Arc::clone(&self.names);
+        Arc::new(plant::NodePlant { node, hardware: self.hardware.clone(), names })
     }
 }
 
@@ -139,7 +155,15 @@ impl Feature for Devices {
         });
         let parts = (self.hardware.clone(), self.things.clone(), self.live.clone());
         let health = self.tasks.task("hardware-health", move || health::report(parts.clone()));
-        [settings, supervisor, health].into_iter().chain(self.exports.children()).collect()
+        let (names, hardware) = (Arc::clone(&self.names), self.hardware.clone());
+        let names =
+            self.tasks.task("hardware-names", move || Arc::clone(&names).follow(hardware.clone()));
+        let names = self.names.is_member.then_some(names);
+        [settings, supervisor, health]
+            .into_iter()
+            .chain(names)
+            .chain(self.exports.children())
+            .collect()
     }
 
     fn actors(&self) -> BoxFuture<'_, Vec<ActorInfo>> {
@@ -172,6 +196,11 @@ impl Feature for Devices {
         self.hardware.observe(meter);
         self.exports.observe(meter);
         Box::pin(ready(()))
+    }
+
+    fn problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
+        let devices = self.hardware.devices();
+        Box::pin(ready([problems::of_devices(&devices), self.names.problems(&devices)].concat()))
     }
 
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {

@@ -12,6 +12,7 @@ use outpost_hardware::Hardware;
 use outpost_hardware::modbus::InquiryError;
 use outpost_modbus::{Failure, Outcome, Request, Table, raw};
 
+use super::remote::Remote;
 use crate::http::AuditDetail;
 use crate::http::error::{ApiError, method_not_allowed, within};
 use crate::http::typed::answer;
@@ -28,11 +29,23 @@ pub(super) fn routes(hardware: &Hardware, api: &mut ServiceConfig) {
 async fn read(
     hardware: Data<Hardware>,
     name: Path<String>,
-    query: Query<RegisterReadQuery>,
+    remote: Data<Remote>,
+    Query(mut query): Query<RegisterReadQuery>,
 ) -> Result<HttpResponse, ApiError> {
+    match query.node.take() {
+        Some(node) => remote.read(node, &name, &query).await,
+        None => Ok(answer::<ReadRegisters>(&read_here(&hardware, &name, &query).await?)),
+    }
+}
+
+pub(super) async fn read_here(
+    hardware: &Hardware,
+    name: &str,
+    query: &RegisterReadQuery,
+) -> Result<RegistersRead, ApiError> {
     let table = table(query.table.as_deref())?;
     let request = Request::Read { table, address: query.address, count: query.count.unwrap_or(1) };
-    let (unit, outcome) = ask(&hardware, &name, query.unit, query.timeout_ms, request).await?;
+    let (unit, outcome) = ask(hardware, name, query.unit, query.timeout_ms, request).await?;
     let (failure, exception) = match outcome {
         Ok(_) => (None, None),
         Err(Failure::Exception(exception)) => (Some(ModbusFailure::Exception), Some(exception.0)),
@@ -43,7 +56,7 @@ async fn read(
     };
     let cause = outcome.as_ref().err().map(ToString::to_string);
     let values = outcome.unwrap_or_default();
-    Ok(answer::<ReadRegisters>(&RegistersRead { unit, values, failure, exception, cause }))
+    Ok(RegistersRead { unit, values, failure, exception, cause })
 }
 
 /// The values stand in the query, so that the audit log has them even when the caller hangs up.

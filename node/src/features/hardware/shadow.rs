@@ -44,6 +44,11 @@ pub(super) fn thing(node: &str, device: &str) -> String {
     format!("{node}:{device}").chars().map(allowed).take(THING_BYTES_MAX).collect()
 }
 
+/// The entry of `reported` beside the values.
+pub(super) fn availability(is_online: bool) -> (String, Value) {
+    ("availability".to_owned(), json!(if is_online { "online" } else { "offline" }))
+}
+
 pub(super) struct Shadows {
     pub node: String,
     pub hardware: Hardware,
@@ -171,14 +176,13 @@ impl Shadow {
         let has_lost_values = device.as_ref().is_some_and(|device| {
             device.readings.iter().any(|one| one.quality == outpost_model::Quality::Failed)
         });
-        let availability = json!(if is_online { "online" } else { "offline" });
         device
             .into_iter()
             .flat_map(|device| device.resources)
             .filter(|(resource, _)| resource.report != Report::Event)
             .filter(|(_, value)| value.is_some() || has_lost_values)
             .map(|(resource, value)| (resource.name, value.map(|value| value.to_json()).into()))
-            .chain([("availability".to_owned(), availability)])
+            .chain([availability(is_online)])
             .collect()
     }
 

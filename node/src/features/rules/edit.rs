@@ -48,9 +48,11 @@ impl RuleFeature {
         check_name(name).map_err(ApiError::bad_request)?;
         let program = self.compile(name, definition).await?;
         let selectors = sites::selectors(&self.0.leaves, &program.definition().sites);
-        let warnings = sites::warnings(&self.0.leaves, &selectors.map_err(ApiError::bad_request)?);
+        let selectors = selectors.map_err(ApiError::bad_request)?;
+        let mut warnings = sites::warnings(&self.0.leaves, &selectors);
         self.check_here(&program)?;
         let _editing = self.0.editing.lock().await;
+        warnings.extend(self.check_wiring(name, &program, &selectors).await?);
         let mut history = self.history(name).or_else(|_| self.new_history())?;
         match (expected, history.version()) {
             (Some(0), 1..) => {

@@ -15,11 +15,12 @@ mod shadow_writer;
 mod sites;
 mod surroundings;
 mod wired;
+mod wiring;
 
 use std::collections::BTreeSet;
 use std::panic::resume_unwind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::shard::FeedView;
@@ -38,7 +39,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use crate::auth::devices::Devices;
 use crate::cluster::peers::Peers;
 use crate::config::Config;
-use crate::feature::{Clearing, Configured, Context, Feature, WiredDevices};
+use crate::feature::{Clearing, Configured, Context, Feature, WiredDevices, WiredPlant};
 use crate::http::BoxFuture;
 use crate::leaves::Leaves;
 use crate::mqtt::data_thread::{DataThreadHandle, Unavailable};
@@ -67,6 +68,8 @@ struct Shared {
     refused: AtomicU64,
     /// Counts the times at which removed names were cleared, so that the rules end their held values.
     clearings: AtomicU64,
+    /// An engine has been opened in this process.
+    has_opened: AtomicBool,
     live: LiveConfig,
     modules: watch::Receiver<Catalog>,
     registry: Registry,
@@ -77,6 +80,8 @@ struct Shared {
     leaves: Leaves,
     store: Arc<DiskStore>,
     wired: WiredDevices,
+    plant: Arc<dyn WiredPlant>,
+    checker: Arc<wiring::Checker>,
 }
 
 struct Running {
@@ -89,7 +94,12 @@ struct Running {
 impl Configured for RuleFeature {}
 
 impl RuleFeature {
-    pub(crate) fn new(node: &Context<'_>, modules: &modules::Modules, wired: WiredDevices) -> Self {
+    pub(crate) fn new(
+        node: &Context<'_>,
+        modules: &modules::Modules,
+        wired: WiredDevices,
+        plant: Arc<dyn WiredPlant>,
+    ) -> Self {
         let engine = Engine::new(settings(node.config));
         let shared = Arc::new(Shared {
             running: Mutex::new(Running { engine, is_open: false, waiting: Vec::new() }),
@@ -99,6 +109,7 @@ impl RuleFeature {
             leaves: node.leaves.clone(),
             refused: AtomicU64::new(0),
             clearings: AtomicU64::new(0),
+            has_opened: AtomicBool::new(false),
             live: node.live.clone(),
             modules: modules.catalog(),
             registry: node.registry.clone(),
@@ -108,7 +119,10 @@ impl RuleFeature {
             peers: node.peers.clone(),
             store: Arc::clone(node.store),
             wired,
+            checker: Arc::new(wiring::Checker(Arc::clone(&plant))),
+            plant,
         });
+        node.peers.serve(wiring::SUBJECT, Arc::<wiring::Checker>::downgrade(&shared.checker));
         node.peers.serve(remedies::DISCONNECT, Arc::<Shared>::downgrade(&shared));
         Self(shared)
     }
@@ -162,7 +176,12 @@ impl Feature for RuleFeature {
             let (rules, failed) = self
                 .briefly(move |it| (it.engine.status(None, &[]), it.engine.mostly_failed(now_ms)))
                 .await;
+            let wired = Arc::clone(&self.0.plant);
+            let strays = self.briefly(move |running| {
+                running.engine.strays(wired.plant(), &|topic| wired.is_elsewhere(topic))
+            });
             [
+                outpost_problems::features::stray_rules(strays.await),
                 outpost_problems::features::rules(&rules),
                 outpost_problems::features::failed_rules(failed),
             ]

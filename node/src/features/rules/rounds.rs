@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use outpost_actors::shard::{FeedSpec, Shard};
-use outpost_rule_engine::{Engine, RULE_FEEDS, SINK_FEEDS, Settings};
+use outpost_rule_engine::{Commit, Engine, RULE_FEEDS, Receipt, SINK_FEEDS, Settings};
 use outpost_wasm::Catalog;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -14,10 +16,14 @@ use tracing::info;
 
 use super::surroundings::NodeSurroundings;
 use super::{ROWS, RuleFeature, Shared, settings};
+use crate::mqtt::data_thread::Durable;
 use crate::reload::LiveConfig;
 use crate::system::clock;
 
 const REOPEN_AFTER: Duration = Duration::from_millis(500);
+
+/// The interval at which an unwritten commit is looked at.
+const UNWRITTEN_LOOK_MS: u64 = 250;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -27,6 +33,8 @@ struct Sources {
     rows_of_hub: watch::Receiver<u64>,
     modules: watch::Receiver<Catalog>,
     live: LiveConfig,
+    /// The wait for a commit that a stalled disk has not taken yet.
+    unwritten: Option<Durable>,
 }
 
 impl RuleFeature {
@@ -55,6 +63,7 @@ impl RuleFeature {
             rows_of_hub: self.0.registry.watch(outpost_sites::RULE_ROWS),
             modules: self.0.modules.clone(),
             live: self.0.live.clone(),
+            unwritten: None,
         };
         self.open(&mut sources).await?;
         loop {
@@ -67,7 +76,13 @@ impl RuleFeature {
     }
 
     async fn open(&self, sources: &mut Sources) -> Result<(), Failure> {
-        let feeds = self.0.data_thread.with_durable(|shard, _| shard.feeds(RULE_FEEDS)).await?;
+        let read = |shard: &mut Shard, _| shard.feeds(RULE_FEEDS);
+        let (feeds, unwritten) = self.0.data_thread.with_durable_unless_stalled(read).await?;
+        // The last engine's commits must be readable. A node that starts in a stall has made none.
+        if let Some(unwritten) = unwritten.filter(|_| self.0.has_opened.load(Relaxed)) {
+            unwritten.await?;
+        }
+        self.0.has_opened.store(true, Relaxed);
         let settings = settings(&sources.live.borrow_and_update());
         self.open_sink_feeds(&settings).await?;
         let catalog = sources.modules.borrow_and_update().clone();
@@ -77,6 +92,7 @@ impl RuleFeature {
             let engine =
                 Engine::open(settings, &shared.stored_rules(), &catalog, &*shared.store, &feeds)?;
             let mut running = shared.running.lock();
+            shared.plant.plant().set_holders(engine.holders());
             running.engine = engine;
             running.is_open = true;
             Ok(())
@@ -88,12 +104,23 @@ impl RuleFeature {
     async fn round(&self, sources: &mut Sources) -> Result<Option<u64>, Failure> {
         let waiting = self.briefly(|running| std::mem::take(&mut running.waiting)).await;
         self.follow(sources).await?;
-        let request = self.briefly(|running| running.engine.request(clock::now().mono_ms)).await;
+        if let Some(outcome) = sources.unwritten.as_mut().and_then(FutureExt::now_or_never) {
+            sources.unwritten = None;
+            outcome?;
+        }
+        let is_behind = sources.unwritten.is_some();
+        let request = self.briefly(move |running| {
+            running.engine.set_disk_behind(is_behind);
+            running.engine.request(clock::now().mono_ms)
+        });
+        let request = request.await;
         let read =
             |shard: &mut Shard, now| (request.read(shard, now), shard.dead_letter_room_bytes());
         let (input, room_bytes) = self.0.data_thread.with(read).await?;
         // After the request, so that the deletions do not cost the rules their turns.
-        self.trim_aside(room_bytes).await?;
+        if !is_behind {
+            self.trim_aside(room_bytes).await?;
+        }
         let commit = if input.has_turns() {
             self.blocking(|shared| {
                 shared.running.lock().engine.run(input, &mut NodeSurroundings::new(shared))
@@ -102,23 +129,42 @@ impl RuleFeature {
         } else {
             self.briefly(|running| running.engine.run_without_turns(input)).await
         };
-        let mut receipt = None;
-        if !commit.is_empty() {
-            receipt = Some(
-                self.0.data_thread.with_durable(|shard, now| commit.apply(shard, now)).await??,
-            );
-        }
-        let next_ms = self.briefly(|running| {
-            running.engine.handle_receipt(receipt.unwrap_or_default(), clock::now().mono_ms);
-            if running.engine.poll_aside_excess() {
+        let receipt = self.apply(commit, &mut sources.unwritten).await?;
+        let is_behind = sources.unwritten.is_some();
+        let next_ms = self.briefly(move |running| {
+            running.engine.handle_receipt(receipt, clock::now().mono_ms);
+            if !is_behind && running.engine.poll_aside_excess() {
                 Some(0)
             } else {
                 running.engine.next_round_ms()
             }
         });
         let next_ms = next_ms.await;
+        if is_behind {
+            self.briefly(|running| running.waiting.extend(waiting)).await;
+            let look_ms = clock::now().mono_ms + UNWRITTEN_LOOK_MS;
+            return Ok(Some(next_ms.map_or(look_ms, |next_ms| next_ms.min(look_ms))));
+        }
         waiting.into_iter().for_each(|request| _ = request.send(()));
         Ok(next_ms)
+    }
+
+    /// Waits for the disk, unless it is stalled. Later commits join the one that is unwritten.
+    async fn apply(
+        &self,
+        commit: Commit,
+        unwritten: &mut Option<Durable>,
+    ) -> Result<Receipt, Failure> {
+        if commit.is_empty() {
+            return Ok(Receipt::default());
+        }
+        let apply = |shard: &mut Shard, now| commit.apply(shard, now);
+        if unwritten.is_some() {
+            return Ok(self.0.data_thread.with(apply).await??);
+        }
+        let receipt;
+        (receipt, *unwritten) = self.0.data_thread.with_durable_unless_stalled(apply).await?;
+        Ok(receipt?)
     }
 
     async fn trim_aside(&self, room_bytes: u64) -> Result<(), Failure> {
@@ -160,8 +206,12 @@ impl RuleFeature {
             self.briefly(move |running| running.engine.set_modules(&catalog)).await;
         }
         if news(&mut sources.rows).or(news(&mut sources.rows_of_hub)).is_some() {
-            self.blocking(|shared| shared.running.lock().engine.set_rules(&shared.stored_rules()))
-                .await;
+            self.blocking(|shared| {
+                let engine = &mut shared.running.lock().engine;
+                engine.set_rules(&shared.stored_rules());
+                shared.plant.plant().set_holders(engine.holders());
+            })
+            .await;
         }
         Ok(())
     }

@@ -1,14 +1,17 @@
-//! Shadows, removals, randomness and CPU time for the engine, on a thread that may block.
+//! Shadows, wired devices, removals, randomness and CPU time for the engine, on a thread that may block.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 
+use outpost_peripherals::plant::Plant;
 use outpost_rule_engine::{ShadowError, Surroundings};
 use outpost_shadow::ShadowKey;
+use serde_json::Value;
 use tokio::runtime::Handle;
 
 use super::Shared;
 use crate::auth::devices::Devices;
+use crate::feature::WiredPlant;
 use crate::shadow::{NotKnownYet, ShadowCommand, ShadowHandle};
 use crate::system::{cpu, random};
 
@@ -17,6 +20,7 @@ const CACHED_SHADOWS: usize = 256;
 
 pub(super) struct NodeSurroundings<'a> {
     shadows: &'a ShadowHandle,
+    wired: &'a dyn WiredPlant,
     /// `None` while no name was removed.
     devices: Option<&'a Devices>,
     clearings: u64,
@@ -28,12 +32,15 @@ impl<'a> NodeSurroundings<'a> {
     pub fn new(shared: &'a Shared) -> Self {
         let clearings = shared.clearings.load(Relaxed);
         let devices = Some(&shared.devices).filter(|devices| devices.has_removals());
-        Self { shadows: &shared.shadows, devices, clearings, cache: HashMap::new() }
+        let wired = &*shared.plant;
+        Self { shadows: &shared.shadows, wired, devices, clearings, cache: HashMap::new() }
     }
-}
 
-impl Surroundings for NodeSurroundings<'_> {
-    fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, ShadowError> {
+    fn stored_shadow(
+        &mut self,
+        thing: &str,
+        name: Option<&str>,
+    ) -> Result<Option<Vec<u8>>, ShadowError> {
         let key =
             name.map_or_else(|| ShadowKey::classic(thing), |name| ShadowKey::named(thing, name));
         if !key.is_valid() {
@@ -50,6 +57,24 @@ impl Surroundings for NodeSurroundings<'_> {
         }
         self.cache.insert(key, document.clone());
         Ok(document)
+    }
+}
+
+impl Surroundings for NodeSurroundings<'_> {
+    /// The stored `reported` of a wired device lags, so the rule gets its present values.
+    fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, ShadowError> {
+        let stored = self.stored_shadow(thing, name);
+        let Some(live) = self.wired.reported(thing).filter(|_| name.is_none()) else {
+            return stored;
+        };
+        let stored = stored.ok().flatten().and_then(|json| serde_json::from_slice(&json).ok());
+        let mut document: Value = stored.unwrap_or_default();
+        live.into_iter().for_each(|(key, value)| document["state"]["reported"][key] = value);
+        Ok(Some(document.to_string().into_bytes()))
+    }
+
+    fn plant(&self) -> &dyn Plant {
+        self.wired.plant()
     }
 
     fn passed_on_ms(&self, names: &str) -> Option<u64> {

@@ -29,6 +29,12 @@ use crate::mqtt::listen::Listening;
 use crate::mqtt::listen::connection_limits::Permit;
 use crate::system::clock::Clock;
 
+/// Ends when the changes of a call are on disk.
+pub type Durable = BoxFuture<'static, Result<(), Unavailable>>;
+
+/// The interval at which a wait for the disk looks for a stall.
+const STALL_LOOK: Duration = Duration::from_millis(100);
+
 /// Time that a stop waits for clients and peers. Shorter: wills and messages stay on the disk until the next start;
 /// longer: a backlog or a slow peer delays each stop as long.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -401,6 +407,28 @@ impl DataThreadHandle {
         &self,
         work: impl FnOnce(&mut Shard, Now) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
+        let (answer, durable) = self.with_receipt(work).await?;
+        durable.await.map(|()| answer)
+    }
+
+    /// Like [`Self::with_durable`], but it returns in a stall too. The wait for the disk then comes with the answer.
+    pub async fn with_durable_unless_stalled<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Shard, Now) -> T + Send + 'static,
+    ) -> Result<(T, Option<Durable>), Unavailable> {
+        let (answer, mut durable) = self.with_receipt(work).await?;
+        while self.0.stall.lock().is_none() {
+            if let Ok(outcome) = tokio::time::timeout(STALL_LOOK, &mut durable).await {
+                return outcome.map(|()| (answer, None));
+            }
+        }
+        Ok((answer, Some(durable)))
+    }
+
+    async fn with_receipt<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Shard, Now) -> T + Send + 'static,
+    ) -> Result<(T, Durable), Unavailable> {
         let (sender, answer) = oneshot::channel();
         let (durable, is_durable) = oneshot::channel();
         let work = ShardWork(Box::new(move |shard, now, job| {
@@ -408,10 +436,15 @@ impl DataThreadHandle {
             shard.when_durable(job);
         }));
         self.send(Command::With(work, Some(durable))).await?;
-        match (answer.await, is_durable.await) {
-            (Ok(answer), Ok(ReasonCode::Success)) => Ok(answer),
-            _ => Err(Unavailable),
-        }
+        let durable = async {
+            is_durable
+                .await
+                .ok()
+                .filter(|it| *it == ReasonCode::Success)
+                .map(drop)
+                .ok_or(Unavailable)
+        };
+        Ok((answer.await.map_err(|_| Unavailable)?, Box::pin(durable)))
     }
 
     /// Waits until the shadow service has the requests that MQTT clients have sent for a thing so far.

@@ -21,8 +21,8 @@ mod timer;
 pub(crate) use actor::lower_timer_slack;
 pub use actor::{DataThreadActor, DataThreadSpec};
 pub use handle::{
-    Command, ControlAnswer, DataThreadHandle, DataThreadPorts, Drops, NewLink, Request, ShardWork,
-    Unavailable,
+    Command, ControlAnswer, DataThreadHandle, DataThreadPorts, Drops, Durable, NewLink, Request,
+    ShardWork, Unavailable,
 };
 pub use local_subscriptions::LOCAL_SUBSCRIPTIONS_MAX;
 pub use thread::DataThread;

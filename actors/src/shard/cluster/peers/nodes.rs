@@ -1,7 +1,7 @@
 //! The other nodes as clients and rules see them: up, down or forgotten, and their roles in the rules that run once.
 //!
 //! A node is down only after [`NODE_AWAY_MS_MAX`] without a path, so a change of the path is no event. The state is stored, so a
-//! restart of this node is no event either.
+//! restart of this node is no event either. A leaf sees one other node, its hub.
 
 use std::collections::BTreeMap;
 
@@ -78,6 +78,15 @@ impl Nodes {
         self.find_due();
     }
 
+    /// The node counts as down at this time. A link that ended before its hello does not postpone the report.
+    pub(super) fn expect_by(&mut self, id: NodeId, down_at_ms: u64) {
+        let node = self.all.entry(id).or_default();
+        if node.down_at_ms.is_none() && node.is_up != Some(false) {
+            node.down_at_ms = Some(down_at_ms);
+        }
+        self.find_due();
+    }
+
     pub(super) fn remove(&mut self, id: NodeId, journal: &mut ShardJournal) {
         self.all.remove(&id);
         self.find_due();
@@ -132,19 +141,14 @@ impl Peers {
         if !self.contains(id) {
             return;
         }
+        self.nodes.expect_by(id, now.mono_ms + NODE_AWAY_MS_MAX);
         let node = self.nodes.all.entry(id).or_default();
-        // A link that ended before its hello does not postpone the report.
-        let was_reached = node.down_at_ms.is_none() && node.is_up != Some(false);
-        if was_reached {
-            node.down_at_ms = Some(now.mono_ms + NODE_AWAY_MS_MAX);
-        }
         // The roles come before the hello of the cluster state.
         let was_without_roles =
             ended.is_some_and(|link| link.has_state_hello && link.roles.is_none());
         if was_without_roles && std::mem::take(&mut node.has_roles) {
             self.write_node(id, journal);
         }
-        self.nodes.find_due();
         feeds.wake_rules(events);
     }
 
@@ -165,7 +169,7 @@ impl Peers {
         now: Now,
     ) -> Result<(), ReadError> {
         let known = self.iter().filter(|(_, peer)| was_linked(peer)).map(|(id, _)| id);
-        for id in known.collect::<Vec<_>>() {
+        for id in known.chain(self.hub()).collect::<Vec<_>>() {
             let row = journal.store().get(Space::Meta, &key(id))?.unwrap_or_default();
             let flag = |index: usize| row.get(index).map(|byte| *byte != 0);
             let is_up = flag(0);

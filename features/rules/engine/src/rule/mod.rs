@@ -49,6 +49,8 @@ pub(crate) struct Rule {
     timers: Timers,
     /// Of the dates in the state, the timers and the progress. `None` before the first turn.
     date_offset: Option<DateOffset>,
+    /// The last entry that was taken from memory during a stall. Earlier entries that come later are out of order.
+    overtaken_upto: u64,
     pub batch: usize,
     /// The time of its next turn, by the monotonic clock.
     pub wake_ms: Option<u64>,
@@ -64,6 +66,8 @@ pub(crate) struct Rule {
     pub trace: Trace,
     pub last_miss: Option<FeedEntry>,
     pub last_error: Option<String>,
+    /// The topic of its last command.
+    pub last_command: Option<String>,
     quiet_until_ms: u64,
 }
 
@@ -98,6 +102,7 @@ impl Rule {
             unread: Vec::new(),
             timers: Timers::default(),
             date_offset: None,
+            overtaken_upto: 0,
             batch: BATCH_ENTRIES,
             wake_ms: None,
             strikes: Strikes::default(),
@@ -110,6 +115,7 @@ impl Rule {
             trace: Trace::default(),
             last_miss: None,
             last_error: None,
+            last_command: None,
             quiet_until_ms: 0,
         }
     }
@@ -136,6 +142,7 @@ impl Rule {
         self.enabled = history.enabled;
         self.program = history.definition().and_then(Program::compile).map(Arc::new);
         (self.strikes, self.congestion, self.obstacle, self.outcomes) = Default::default();
+        self.last_command = None;
         self.begin();
         let is_once = self.enabled && self.program.as_ref().is_ok_and(|one| one.definition().once);
         match &mut self.placement {
@@ -207,6 +214,13 @@ impl Rule {
             (_, Some(cause), _) => Condition::Waiting(cause),
             (.., Some(cause)) => Condition::Quarantined(cause.to_owned()),
             _ => Condition::Running,
+        }
+    }
+
+    /// The last command of the rule has no effect, so its next event decides anew.
+    pub fn decide_anew(&mut self) {
+        if let Some(program) = self.program.as_ref().ok().filter(|it| it.may_decide_anew()) {
+            program.plan.forget_changes(&mut self.state);
         }
     }
 

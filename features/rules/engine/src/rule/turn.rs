@@ -5,17 +5,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_actors::held::Pace;
-use outpost_actors::rules::{ResultOrigin, content_type};
-use outpost_actors::shard::{FeedEntry, is_of_each_node};
+use outpost_actors::rules::{OUTCOME_CONTENT, ResultOrigin, content_type};
+use outpost_actors::shard::{FeedEntry, LocalPublish, is_of_each_node};
+use outpost_bridge::age;
 use outpost_model::node_time::Stamp;
-use outpost_model::{Date, NodeId, Now, Time};
+use outpost_model::{Date, NodeId, Now, QoS, Time};
+use outpost_peripherals::plant::Demand;
 use outpost_rule_sql::{Absence, Event, Moment, State, Verdict};
 use outpost_shadow::is_notification;
 use serde::Deserialize;
 use tracing::warn;
 
 use super::{BATCH_ENTRIES, Rule};
-use crate::action::Target;
+use crate::action::{Output, Target};
 use crate::judge::{Fault, Judge, Judgement};
 use crate::lineage::{self, RULE_CHAIN_MAX, Tokens};
 use crate::placement::{Cluster, Origin};
@@ -32,6 +34,9 @@ const TURN_OUTPUT_BYTES: usize = 1 << 20;
 
 /// Wait of a rule that cannot read, evaluate or deliver now.
 const RETRY_MS: u64 = 50;
+
+/// Wait of a rule that needs the disk during a stall.
+const STALLED_MS: u64 = 500;
 
 /// Interval at which a window that has ended looks whether its sources have come as far.
 const HELD_MS: u64 = 250;
@@ -74,6 +79,8 @@ pub(super) struct Turn<'t, 'a> {
     pub rule: &'t mut Rule,
     pub program: &'t Program,
     pub round: &'t mut Round<'a>,
+    /// The entries are from memory, and nothing may wait for the disk.
+    is_live: bool,
     cpu_us: u64,
     outputs: usize,
     output_bytes: usize,
@@ -89,8 +96,15 @@ impl Rule {
         round: &mut Round<'_>,
     ) -> Option<u64> {
         let now = round.now;
+        let is_live = matches!(reading, Reading::Live { .. });
         let (entries, is_all, stranded_at) = match reading {
-            Reading::Entries { entries, is_all } => (entries, is_all, None),
+            Reading::Entries { entries, is_all } | Reading::Live { entries, is_all } => {
+                (entries, is_all, None)
+            }
+            Reading::Stalled => {
+                self.obstacle = Some("the disk takes no write".to_owned());
+                return Some(now.mono_ms + STALLED_MS);
+            }
             Reading::Stranded { peer, entries } => (entries, false, Some(peer)),
             Reading::Waiting(entries) => return Some(self.look_at(program, &entries, now.mono_ms)),
             Reading::Congested => return Some(now.mono_ms + RETRY_MS),
@@ -117,7 +131,8 @@ impl Rule {
             program.plan.end_holds(&mut self.state, Absence::Stop);
         }
         let evicted = self.state.figures().evicted;
-        let mut turn = Turn { rule: self, program, round, cpu_us: 0, outputs: 0, output_bytes: 0 };
+        let mut turn =
+            Turn { rule: self, program, round, is_live, cpu_us: 0, outputs: 0, output_bytes: 0 };
         let taken = entries.iter().take_while(|entry| turn.take(entry)).count();
         let is_done = taken == entries.len() && is_all && turn.advance_to_now();
         if let Some(present) = held.filter(|_| is_done) {
@@ -126,9 +141,16 @@ impl Rule {
         let last = entries[..taken].last().map(|last| (Arc::clone(&self.feed), last.seq));
         match stranded_at {
             Some(peer) => round.commit.stranded.extend(last.map(|(feed, seq)| (feed, peer, seq))),
+            None if is_live => {
+                self.overtaken_upto = last.as_ref().map_or(self.overtaken_upto, |(_, seq)| *seq);
+                round.commit.live_cursors.extend(last);
+            }
             None => round.commit.cursors.extend(last),
         }
-        self.save(evicted, round);
+        if !is_live {
+            self.save(round);
+        }
+        self.count_evictions(evicted, now.mono_ms);
         // Entries that a turn does not reach are read again.
         self.batch =
             if taken < entries.len() { 2 * taken } else { 2 * self.batch }.clamp(1, BATCH_ENTRIES);
@@ -185,17 +207,20 @@ impl Rule {
             && self.state.next_deadline_ms().is_none()
     }
 
-    fn save(&mut self, evicted_before: u64, round: &mut Round<'_>) {
+    fn save(&mut self, round: &mut Round<'_>) {
         let changes = self.state.take_changes().into_iter();
         round
             .commit
             .rows
             .extend(changes.map(|(key, value)| (rows::state(self.state_id, &key), value)));
+    }
+
+    fn count_evictions(&mut self, evicted_before: u64, now_ms: u64) {
         let evicted = self.state.figures().evicted - evicted_before;
         if evicted > 0 {
             self.counts.add("state_evicted", evicted);
             let cause = "its state is full, so the least recently used keys are dropped (rules.state_keys_max, rules.state_bytes_max)";
-            self.report(cause, round.now.mono_ms);
+            self.report(cause, now_ms);
         }
     }
 }
@@ -211,6 +236,10 @@ impl Turn<'_, '_> {
         let topic = self.program.topic_for(&entry.message.topic);
         let is_end = held::is_end(&self.program.plan, &entry.message.topic, &entry.message.payload);
         if topic.is_none() && !is_end {
+            return true;
+        }
+        let is_outcome = content_type(&entry.message) == Some(OUTCOME_CONTENT);
+        if is_outcome && !self.program.reads_outcome(&entry.message.topic) {
             return true;
         }
         if self.rule.placement.is_some() && self.is_left_to_others(entry) {
@@ -240,7 +269,13 @@ impl Turn<'_, '_> {
             return true;
         }
         let mut judgement = self.round.judge.event(self.program, &mut self.rule.state, &event);
-        judgement.outputs.iter_mut().for_each(|output| output.message.inherit_age(&entry.message));
+        for Output { message, .. } in &mut judgement.outputs {
+            message.inherit_age(&entry.message);
+            // The command would undo a later one.
+            if entry.seq < self.rule.overtaken_upto {
+                age::add(&message.topic, &mut message.properties, age::UNKNOWN);
+            }
+        }
         if let Err(Fault::Unavailable(cause)) = judgement.verdict {
             self.rule.obstacle = Some(cause);
             return false;
@@ -308,6 +343,12 @@ impl Turn<'_, '_> {
         } else if !matches!(judgement.verdict, Ok(Verdict::Filtered | Verdict::NotJson)) {
             self.rule.outcomes.accept();
         }
+        if let Some(topic) = &judgement.withheld {
+            self.rule.counts.add("commands_withheld", 1);
+            let cause = format!("a wired value has failed, so its command on {topic} is withheld");
+            self.rule.report(&cause, self.round.now.mono_ms);
+            self.rule.decide_anew();
+        }
         self.count_strike(event, &judgement);
         if judgement.outputs.is_empty() {
             return;
@@ -326,6 +367,17 @@ impl Turn<'_, '_> {
         };
         drop(judgement.results);
         for mut output in judgement.outputs {
+            if let Target::Hold { demand, lease_ms } = output.target {
+                self.demand(&output.message, demand, lease_ms, event.wall_ms);
+                continue;
+            }
+            if let Some(topic) = output.command_topic() {
+                self.rule.last_command = Some(topic.to_owned());
+                output.name_rule(self.rule.name());
+            }
+            if self.is_live {
+                output.message.qos = QoS::AtMostOnce;
+            }
             if output.target == Target::Shadow {
                 let token = self.round.judge.surroundings.random();
                 self.round.tokens.issue(&mut output.message, &origin.lineage, token);
@@ -333,6 +385,18 @@ impl Turn<'_, '_> {
             self.outputs += 1;
             self.output_bytes += output.message.payload.len();
             self.round.commit.outputs.push((Arc::clone(&self.rule.feed), origin.clone(), output));
+        }
+    }
+
+    /// A lease counts from the time of its event, so the backlog of a rule starts no machine.
+    fn demand(&mut self, message: &LocalPublish, demand: Demand, lease_ms: u64, event_ms: u64) {
+        let earlier_ms = age::earlier_ms(message.properties.as_deref());
+        let age_ms = self.round.now.wall_ms.saturating_sub(event_ms).saturating_add(earlier_ms);
+        let Some(rest_ms) = lease_ms.checked_sub(age_ms) else { return };
+        let plant = self.round.judge.surroundings.plant();
+        if let Err(why) = plant.hold(&message.topic, self.rule.name(), demand, rest_ms) {
+            let cause = format!("it cannot hold {}: {why}", message.topic);
+            self.rule.report(&cause, self.round.now.mono_ms);
         }
     }
 
@@ -361,6 +425,9 @@ impl Turn<'_, '_> {
     }
 
     fn keep_aside(&mut self, entry: &FeedEntry, cause: String) {
+        if self.is_live {
+            return self.rule.counts.add("aside_dropped", 1);
+        }
         let seq = entry.seq;
         let event = &event_of(entry);
         let kept = KeptAside { seq, cause, message: Sample::of(event, usize::MAX) };

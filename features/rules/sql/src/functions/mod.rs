@@ -11,6 +11,7 @@ pub(crate) mod syntax;
 mod text;
 mod time;
 mod types;
+mod wired;
 
 use std::borrow::Cow;
 use std::iter;
@@ -19,7 +20,7 @@ use crate::eval::Scope;
 use crate::limits::RESULT_BYTES_MAX;
 use crate::{Dialect, Value};
 
-const TABLES: [&[Function]; 9] = [
+const TABLES: [&[Function]; 10] = [
     context::ALL,
     math::ALL,
     text::ALL,
@@ -29,6 +30,7 @@ const TABLES: [&[Function]; 9] = [
     encoding::ALL,
     time::ALL,
     jq::ALL,
+    wired::ALL,
 ];
 
 #[derive(Debug)]
@@ -67,6 +69,8 @@ pub(crate) enum Parameter {
     Module,
     /// The thing whose shadow is read.
     Thing,
+    /// The literal name of a wired resource. `true`: the function gives its quality.
+    Input(bool),
 }
 
 pub(crate) fn find(name: &str, dialect: Dialect) -> Option<&'static Function> {

@@ -45,7 +45,7 @@ fn action_of(mut action: Value) -> Result<Value, String> {
         action.as_object().and_then(|members| members.keys().next().cloned()).unwrap_or_default();
     let nearest = match &*kind {
         "republish" => return Ok(json!({ "publish": republish(action["republish"].take()) })),
-        "" | "publish" | "shadow" | "sink" | "disconnect" | "resend_delta" => {
+        "" | "publish" | "shadow" | "sink" | "disconnect" | "resend_delta" | "hold" => {
             return Ok(action);
         }
         "dynamoDB" | "dynamoDBv2" | "openSearch" | "elasticsearch" => "postgres",

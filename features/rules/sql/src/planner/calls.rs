@@ -116,6 +116,10 @@ impl Planner<'_> {
                     self.plan.modules.push(module);
                 }
             }
+            Parameter::Input(_) if self.is_template => {
+                return Err("a template cannot read a wired value; select it".into());
+            }
+            Parameter::Input(is_checked) => self.plan.add_input(literal?, is_checked)?,
             Parameter::Jq => {
                 self.plan.programs.push(Filter::parse(literal?)?);
                 arg.op = Op::constant(self.plan.programs.len() - 1);

@@ -30,12 +30,19 @@ pub struct Moment {
 pub(super) struct Wait {
     held: Duration,
     last: Moment,
+    /// `debounce` has been true since the condition began to hold.
+    was_over: bool,
 }
 
 impl Moment {
     /// The moment of an event that lies so long before a time of this node.
     pub(super) fn before(time: Time, by: Duration) -> Self {
         Self { stamp: time.stamp - by, observed: Some(time.observed - by), origin: None }
+    }
+
+    fn unobserved_since(self, earlier: Self) -> Duration {
+        let observed = self.observed.zip(earlier.observed).map(|(now, before)| now - before);
+        observed.map_or_default(|observed| (self.stamp - earlier.stamp).saturating_sub(observed))
     }
 
     pub(super) fn after(self, by: Duration) -> Self {
@@ -46,14 +53,40 @@ impl Moment {
 impl Wait {
     /// Takes an event. `None`: the event lacks the values of the condition, which then stays as it is.
     pub fn advance(memory: &mut Vec<Kept>, condition: Option<bool>, at: Moment, date_ms: u64) {
-        let held = Self::read(memory).map(|wait| wait.held_at(at));
+        let earlier = Self::read(memory);
+        let was_over = earlier.is_some_and(|wait| wait.was_over);
+        let held = earlier.map(|wait| wait.held_at(at));
         let held = held.or_else(|| held_by_earlier_release(memory, date_ms));
         let held = match condition {
             Some(true) => Some(held.unwrap_or_default()),
             Some(false) => None,
             None => held,
         };
-        *memory = held.map_or_default(|held| Self { held, last: at }.numbers());
+        *memory = held.map_or_default(|held| Self { held, last: at, was_over }.numbers());
+    }
+
+    /// Starts from zero if a held value has ended. It was known until `known_ms`, which is 0 after a restart. A freeze pauses
+    /// the wait for a heartbeat too.
+    pub fn end_with_value(memory: &mut Vec<Kept>, at: Moment, (known_ms, now_ms): (u64, u64)) {
+        let wait = Self::read(memory);
+        let frozen = wait.map_or_default(|wait| at.unobserved_since(wait.last));
+        match wait {
+            Some(wait) if known_ms == 0 => {
+                *memory = Self { held: Duration::ZERO, last: at, ..wait }.numbers();
+            }
+            _ if known_ms.saturating_add(whole_ms(frozen)) < now_ms => memory.clear(),
+            _ => {}
+        }
+    }
+
+    /// The value of `debounce`. It is unknown while a wait that was over runs again after a restart. `false` would make
+    /// `changed` act twice in one episode.
+    pub fn conclude(memory: &mut Vec<Kept>, is_over: bool) -> Option<bool> {
+        let Some(wait) = Self::read(memory) else { return Some(false) };
+        if is_over && !wait.was_over {
+            *memory = Self { was_over: true, ..wait }.numbers();
+        }
+        (is_over || !wait.was_over).then_some(is_over)
     }
 
     /// The time that is missing after the last event. `None`: the condition does not hold.
@@ -74,8 +107,8 @@ impl Wait {
     }
 
     fn read(memory: &[Kept]) -> Option<Self> {
-        let kept: &[Kept; 5] = memory.try_into().ok()?;
-        let [held_ms, stamp_ms, observed_ms, node, seq] =
+        let kept: &[Kept; 6] = memory.try_into().ok()?;
+        let [held_ms, stamp_ms, observed_ms, node, seq, was_over] =
             kept.each_ref().map(|kept| match kept.0 {
                 Value::Int(int) => i64::try_from(int).ok().map(i64::cast_unsigned),
                 _ => None,
@@ -85,7 +118,7 @@ impl Wait {
             observed: observed_ms.map(Observed::from_ms),
             origin: node.zip(seq).map(|(node, seq)| MessageId { node: NodeId(node), seq }),
         };
-        Some(Self { held: Duration::from_millis(held_ms?), last })
+        Some(Self { held: Duration::from_millis(held_ms?), last, was_over: was_over.is_some() })
     }
 
     fn numbers(self) -> Vec<Kept> {
@@ -96,6 +129,7 @@ impl Wait {
             observed.map(Observed::ms),
             origin.map(|id| id.node.0),
             origin.map(|id| id.seq),
+            self.was_over.then_some(1),
         ];
         let kept = |number: u64| Value::Int(number.cast_signed().into());
         numbers.map(|number| Kept(number.map_or(Value::Undefined, kept))).into()
@@ -105,10 +139,17 @@ impl Wait {
 impl Program {
     /// Each wait starts from zero, because the rule misses the messages that could end it.
     pub(super) fn end_waits(&self, state: &mut State) {
+        self.forget(state, |function| matches!(function, Series::Debounce { .. }));
+    }
+
+    pub(crate) fn forget_changes(&self, state: &mut State) {
+        self.forget(state, |function| function == Series::Changed);
+    }
+
+    fn forget(&self, state: &mut State, is_meant: fn(Series) -> bool) {
         let of_windows = self.grouping.iter().flat_map(|grouping| &grouping.series);
         let calls = self.series.iter().chain(of_windows);
-        let waits = calls.filter(|call| matches!(call.function, Series::Debounce { .. }));
-        let slots: Vec<_> = waits.map(|call| call.slot).collect();
+        let slots: Vec<_> = calls.filter(|it| is_meant(it.function)).map(|it| it.slot).collect();
         for key in state.keys(Key::series()) {
             let read = |row| minicbor::decode::<Memories>(row).ok();
             let Some(mut memories) = state.get(key).and_then(read) else { continue };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outpost_model::node_time::whole_ms;
 
-use super::debounce::Moment;
+use super::debounce::{Moment, Wait};
 use super::hold::{Held, Hold, Repeat};
 use super::planning::SeriesCall;
 use super::row::{Key, Memories};
@@ -64,12 +64,14 @@ impl<'a> Run<'a, '_> {
             }
         };
         let counts = call.when.as_ref().is_none_or(|when| self.scope.holds(when));
+        let failures = self.scope.failures;
         let value = match call.function {
             _ if !counts => Value::Undefined,
             Series::Lag { .. } | Series::Changed => self.input(&call.args[0]),
             Series::Ewma { .. } | Series::Zscore { .. } => self.number(&call.args[0]),
             Series::Debounce { .. } => self.condition(&call.args[0]),
         };
+        self.scope.note_decision(failures);
         if matches!(call.function, Series::Lag { .. }) {
             self.check_size(&value);
         }
@@ -79,25 +81,26 @@ impl<'a> Run<'a, '_> {
         let now_ms = self.scope.event.wall_ms;
         let known_ms = self.earlier.as_ref().map_or(0, |earlier| earlier.until_ms.min(now_ms));
         let at = self.scope.event.moment.unwrap_or_else(|| self.state.moment_at(now_ms));
+        let event = self.scope.event;
         let memory = self.memories(key).entry(call.slot).or_default();
-        let result = match held {
+        let mut result = match held {
             Some(held) => call.function.advance_held(memory, value, held, at, (known_ms, now_ms)),
             None => call.function.advance(memory, value, at, now_ms),
         };
+        if let Series::Debounce { hold } = call.function {
+            let is_watched = held.is_some() || event.is_watched_for(whole_ms(hold) as f64);
+            result = Wait::conclude(memory, is_watched && result == Value::Bool(true)).into();
+        }
         let rest = call.function.rest(memory);
+        if matches!((call.function, &result), (Series::Debounce { .. }, Value::Undefined)) {
+            self.scope.host.handle_blind_decision();
+        }
         self.scope.slots[call.slot] = match (result, &*call.args) {
             (Value::Undefined, [_, _, default]) => self.scope.eval(default),
             (result, _) => result,
         };
         if let Some(rest) = rest {
             self.repeat_after(at, rest);
-        }
-        if let Series::Debounce { hold } = call.function
-            && held.is_none()
-            && self.scope.slots[call.slot] == Value::Bool(true)
-        {
-            self.scope.slots[call.slot] =
-                self.scope.event.is_watched_for(whole_ms(hold) as f64).into();
         }
     }
 
@@ -132,11 +135,7 @@ impl<'a> Run<'a, '_> {
     /// The condition of `debounce`. A failed value of a wired device ends the wait.
     fn condition(&mut self, expr: &'a Expr) -> Value<'a> {
         let value = self.input(expr);
-        if self.scope.event.wired.is_some() {
-            (value.to_bool() == Some(true)).into()
-        } else {
-            value
-        }
+        if self.scope.has_wired() { (value.to_bool() == Some(true)).into() } else { value }
     }
 
     /// A rule with a window has no repeats, because it would count them as messages.

@@ -160,11 +160,13 @@ impl Program {
         let Some(repeat) = &mut hold.repeat else { return false };
         let Some(due) = repeat.moment.and_then(|moment| moment.observed) else { return false };
         let time = state.time(repeat.due_ms);
-        let rest_ms = whole_ms(due - time.observed);
-        if rest_ms <= JITTER_MS {
+        // A wait that has ended within a freeze gets the date of the return, or its commands would have expired.
+        let ahead_ms = time.date.unix_ms().saturating_add(whole_ms(due - time.observed));
+        let due_ms = ahead_ms.saturating_sub(whole_ms(time.observed - due));
+        if due_ms <= repeat.due_ms.saturating_add(JITTER_MS) {
             return false;
         }
-        repeat.due_ms = time.date.unix_ms().max(repeat.due_ms).saturating_add(rest_ms);
+        repeat.due_ms = due_ms;
         hold.repeat.take_if(|repeat| repeat.due_ms >= hold.until_ms);
         state.write(vec![(key, Some(hold.row()))]);
         true

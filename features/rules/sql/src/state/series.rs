@@ -100,7 +100,7 @@ impl Series {
         match self {
             Self::Ewma { .. } | Self::Zscore { .. } => {}
             Self::Debounce { .. } if known_ms < now_ms && held != Held::Shadow => {
-                memory.clear();
+                Wait::end_with_value(memory, at, (known_ms, now_ms));
                 return self.advance(memory, value, at, now_ms);
             }
             _ => return self.advance(memory, value, at, now_ms),

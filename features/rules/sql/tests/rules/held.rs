@@ -140,6 +140,18 @@ fn debounce_ends_on_time_without_a_further_message() {
 }
 
 #[test]
+fn a_debounce_that_was_over_is_no_new_change_after_a_restart() {
+    let condition = "debounce(payload = 1, 5)";
+    let sql =
+        format!("SELECT VALUE timestamp FROM 'hw/+/+' WHERE {condition} AND changed({condition})");
+    let mut rule = running(&sql);
+    send_all(&mut rule, "0=true 6=true").for_each(drop);
+    rule.plan.end_holds(&mut rule.state, Absence::Restart);
+    send_all(&mut rule, "20=true 30=false 40=true").for_each(drop);
+    assert_eq!(rule.finish(), "5000 45000");
+}
+
+#[test]
 fn a_value_ends_at_the_removal_of_the_device_in_its_topic_or_of_its_login() {
     let sql = "SELECT VALUE avg(payload) FROM 'hw/+/+' GROUP BY TUMBLINGWINDOW(ss, 10)";
     // The messages before the one at `known_from` are evaluated before the rule has the removal.

@@ -143,7 +143,8 @@ fn a_window_inherits_the_mark_of_any_message() {
 
 #[test]
 fn the_function_for_the_mark_gives_that_of_the_window() {
-    let sql = "SELECT VALUE [time_uncertain(), CASE WHEN time_uncertain() THEN -1 ELSE 5 END, topic(2)]
+    let sql =
+        "SELECT VALUE [time_uncertain(), CASE WHEN time_uncertain() THEN -1 ELSE 5 END, topic(2)]
                FROM 't' GROUP BY TUMBLINGWINDOW(mi, 10)";
     let mut node = Node::new(sql);
     node.send_after(1);

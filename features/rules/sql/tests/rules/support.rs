@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use outpost_model::{MessageId, MessageProperties};
+use outpost_model::{Quality, Reading};
 use outpost_rule_sql::{Dialect, EvalError, Event, Host, Plan, State, StateLimits, Verdict};
 use proptest::test_runner::{Config, RngSeed};
 
@@ -26,11 +27,24 @@ pub fn message(payload: &(impl AsRef<[u8]> + ?Sized)) -> Event<'_> {
 #[derive(Default)]
 pub struct Site {
     pub calls: u64,
+    pub is_blind: bool,
     /// Each removed name with the time of its removal.
     pub removed: BTreeMap<&'static str, u64>,
 }
 
 impl Host for Site {
+    fn wired(&mut self, input: &str) -> Reading {
+        match input {
+            "tank/level" => Reading { value: 42.into(), ..Reading::default() },
+            "valve/open" => Reading { value: true.into(), ..Reading::default() },
+            _ => Reading { value: 7.into(), quality: Quality::Stale, ..Reading::default() },
+        }
+    }
+
+    fn handle_blind_decision(&mut self) {
+        self.is_blind = true;
+    }
+
     fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, EvalError> {
         self.calls += 1;
         let limit = if name.is_some() { 40 } else { 30 };

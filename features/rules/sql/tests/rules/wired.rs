@@ -187,6 +187,34 @@ fn poll(record: &str) -> Event<'_> {
     Event { topic: POLLS, wired: Some(Wired::Record), ..message(record) }
 }
 
+#[test]
+fn a_decision_is_blind_if_it_rests_on_a_failed_value() {
+    table(
+        r#"CASE WHEN values.t > 60 THEN 0 ELSE 1 END => 1 blind
+           CASE WHEN values.u > 60 THEN 0 ELSE 1 END => 1
+           CASE values.t WHEN 1 THEN 0 ELSE 1 END => 1 blind
+           CASE WHEN values.t = null THEN 1 WHEN values.t > 60 THEN 0 END => 1
+           CASE WHEN is_null_var(values.t) THEN 1 END => 1
+           values.t > 60 OR values.u < 60 => true
+           values.t > 60 AND values.u > 60 => false
+           coalesce(values.t, 0) < 60 => true blind
+           changed(values.t > 60) => false blind
+           [values.t, values.u] => [null,22]
+           wired('tank/level') + 1 => 43
+           wired('valve/open') = 1 AND wired('valve/open') => true
+           CASE WHEN wired('probe/t') != 7 THEN 0 ELSE 1 END => 1 blind
+           CASE WHEN wired('probe/t') NOT IN (1, 2) THEN 0 ELSE 1 END => 1 blind
+           [quality('probe/t'), CASE WHEN wired('probe/t') < 9 THEN 0 ELSE 1 END] => ["stale",1]"#,
+        |expression| {
+            let sql = format!("SELECT VALUE {expression} FROM '{POLLS}'");
+            let mut rule = Running::within(ROOMY, compile(Dialect::Emqx, &sql));
+            let record = message(r#"{"values":{"t":null,"u":22}}"#);
+            let result = rule.step(&Event { topic: POLLS, wired: Some(Wired::Record), ..record });
+            if rule.host.is_blind { result + " blind" } else { result }
+        },
+    );
+}
+
 fn wired(payload: &str) -> Event<'_> {
     Event { wired: Some(Wired::Number), ..message(payload) }
 }

@@ -15,6 +15,7 @@ use crate::shard::cluster::peers::inbox::Arrived;
 use crate::shard::cluster::peers::leaves::cursors::Fetch;
 use crate::shard::cluster::peers::link::Link;
 use crate::shard::cluster::peers::links::drop_unsent_frames;
+use crate::shard::cluster::peers::nodes::NODE_AWAY_MS_MAX;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{
@@ -193,6 +194,7 @@ impl Shard {
         if self.peers.is_leaf(id) {
             self.peers.free_leaf_memory(id, &mut self.budget, &self.config);
         } else {
+            self.peers.nodes.expect_by(id, self.now.mono_ms + NODE_AWAY_MS_MAX);
             self.outboxes().queue_unconfirmed(id);
         }
     }
@@ -371,6 +373,9 @@ impl Shard {
         self.outboxes().wait_for_fetch(id);
         if self.peers.leaves.stalled.contains(&id) {
             self.connections.retry_held_publishes(); // events that came before the hello
+        }
+        if !is_leaf {
+            self.node_reached(id);
         }
         Ok(())
     }

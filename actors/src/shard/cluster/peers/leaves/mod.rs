@@ -37,6 +37,7 @@ use outpost_membership::leaf::{Origins, ShadowTopics};
 use outpost_model::{MessageId, NodeId, Now, Share};
 use outpost_store::Space;
 
+use crate::shard::cluster::peers::links::REROUTE_MS_MAX;
 use crate::shard::cluster::peers::links::{interest_key, record_key};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{LogLevel, Peers, Shard, ShardJournal};
@@ -337,6 +338,7 @@ impl Shard {
             self.leave_members(now);
         }
         self.set_leaf_link(hub, LeafLink::new(name.to_owned(), share, true));
+        self.peers.nodes.expect_by(hub, now.mono_ms + REROUTE_MS_MAX);
         if let Some(peer) = self.peers.all.get_mut(&hub).filter(|_| sent.is_some()) {
             // A member that was the hub before names events in its hello. That is no sign of a restored store here.
             peer.record.withdrawn = sent;
@@ -356,6 +358,7 @@ impl Shard {
         self.leaf_link_down(id);
         if self.peers.hub() == Some(id) {
             self.outboxes().release_copies(u64::MAX);
+            self.peers.nodes.remove(id, &mut self.journal);
         }
         if self.peers.has_former_gateway(id) {
             self.end_former(id);
