@@ -49,6 +49,7 @@ pub const DISTURBANCES: [(Disturbance, &str, Switch); 19] = [
     (Disturbance::WrongClock, "wrong-clock", On),
     (Disturbance::StoppedClock, "stopped-clock", On),
     (Disturbance::Freeze, "freeze", On),
+    (Disturbance::WrongHubClock, "wrong-hub-clock", On),
     (Disturbance::Cut, "cut", On),
     (Disturbance::Mixed, "mixed", On),
     (Disturbance::Alike, "alike", On),
@@ -61,11 +62,6 @@ pub const DISTURBANCES: [(Disturbance, &str, Switch); 19] = [
     (Disturbance::Restore, "restore", Needs("a restored gateway waits for the state of its jobs")),
     (Disturbance::Ballast, "ballast", Needs("the state of a rule is never evicted")),
     (Disturbance::Uneven, "uneven", Needs("a sink belongs to the cluster")),
-    (
-        Disturbance::WrongHubClock,
-        "wrong-hub-clock",
-        Needs("a leaf takes no time that its hub doubts"),
-    ),
 ];
 
 impl Disturbance {
