@@ -43,12 +43,15 @@ pub struct Receipt {
 
 impl Commit {
     pub fn is_empty(&self) -> bool {
+        self.is_live() && self.live_cursors.is_empty() && self.outputs.is_empty()
+    }
+
+    /// Whether the commit has at most the work of turns from memory, which nobody waits for.
+    pub fn is_live(&self) -> bool {
         self.feeds.is_empty()
             && self.cleared.is_empty()
             && self.rows.is_empty()
             && self.cursors.is_empty()
-            && self.live_cursors.is_empty()
-            && self.outputs.is_empty()
             && self.stranded.is_empty()
             && self.roles.is_none()
     }

@@ -181,7 +181,7 @@ impl Engine {
         }
     }
 
-    /// While a commit waits for a stalled disk, the rules only take entries from memory, and keep their changed state.
+    /// While a commit waits for a slow or stalled disk, the rules only take entries from memory, and keep their changed state.
     pub fn set_disk_behind(&mut self, is_behind: bool) {
         if std::mem::replace(&mut self.is_disk_behind, is_behind) && !is_behind {
             self.rules.values_mut().for_each(|rule| wake(&mut self.wakes, rule, Some(0)));

@@ -157,6 +157,10 @@ impl Program {
         let is_live = |step: &Step| matches!(step, Step::Publish(_) | Step::Hold(_));
         if self.definition.once || !self.steps.iter().any(is_live) {
             InStall::Waits
+        } else if self.holds().count() == self.steps.len()
+            && self.timers.len() == self.plan.filters().len()
+        {
+            InStall::NeedsNoDisk
         } else if self.plan.window_length_ms() > 0 {
             InStall::RunsInOrder
         } else {

@@ -55,6 +55,8 @@ pub(crate) enum InStall {
     Runs,
     /// The same, unless entries wait for the disk, which its windows would lack.
     RunsInOrder,
+    /// It only holds outputs at the ticks of a timer, so it does not wait for a slow disk either.
+    NeedsNoDisk,
 }
 
 /// A receiver of results that is full, where `limits.queue_full` refuses publishers.
@@ -165,7 +167,8 @@ impl Wish {
     fn read_in_any_state(&self, shard: &mut Shard, is_disk_behind: bool) -> Reading {
         let stored = (!is_disk_behind).then(|| self.read(shard));
         let is_idle = |reading: &Reading| matches!(reading, Reading::Entries { entries, .. } if entries.is_empty());
-        if !shard.is_stalled() {
+        let passes_slow_disk = is_disk_behind && self.in_stall == InStall::NeedsNoDisk;
+        if !shard.is_stalled() && !passes_slow_disk {
             return stored.unwrap_or(Reading::Congested);
         }
         if self.in_stall == InStall::Waits

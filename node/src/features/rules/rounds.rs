@@ -22,8 +22,11 @@ use crate::system::clock;
 
 const REOPEN_AFTER: Duration = Duration::from_millis(500);
 
+/// The time for which a round waits for the disk. It is well below the shortest lease of a hold on a timer.
+const DISK_PATIENCE: Duration = Duration::from_secs(1);
+
 /// The interval at which an unwritten commit is looked at.
-const UNWRITTEN_LOOK_MS: u64 = 250;
+const UNWRITTEN_LOOK_MS: u64 = 100;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -33,7 +36,7 @@ struct Sources {
     rows_of_hub: watch::Receiver<u64>,
     modules: watch::Receiver<Catalog>,
     live: LiveConfig,
-    /// The wait for a commit that a stalled disk has not taken yet.
+    /// The wait for a commit that a slow or stalled disk has not taken yet.
     unwritten: Option<Durable>,
 }
 
@@ -77,7 +80,8 @@ impl RuleFeature {
 
     async fn open(&self, sources: &mut Sources) -> Result<(), Failure> {
         let read = |shard: &mut Shard, _| shard.feeds(RULE_FEEDS);
-        let (feeds, unwritten) = self.0.data_thread.with_durable_unless_stalled(read).await?;
+        let (feeds, unwritten) =
+            self.0.data_thread.with_durable_within(DISK_PATIENCE, read).await?;
         // The last engine's commits must be readable. A node that starts in a stall has made none.
         if let Some(unwritten) = unwritten.filter(|_| self.0.has_opened.load(Relaxed)) {
             unwritten.await?;
@@ -149,7 +153,7 @@ impl RuleFeature {
         Ok(next_ms)
     }
 
-    /// Waits for the disk, unless it is stalled. Later commits join the one that is unwritten.
+    /// Waits for the disk, unless it is slow or stalled. The wait for the last commit covers all earlier ones.
     async fn apply(
         &self,
         commit: Commit,
@@ -158,12 +162,14 @@ impl RuleFeature {
         if commit.is_empty() {
             return Ok(Receipt::default());
         }
+        let is_live = commit.is_live();
         let apply = |shard: &mut Shard, now| commit.apply(shard, now);
-        if unwritten.is_some() {
+        if is_live && unwritten.is_some() {
             return Ok(self.0.data_thread.with(apply).await??);
         }
+        let patience = if unwritten.is_some() { Duration::ZERO } else { DISK_PATIENCE };
         let receipt;
-        (receipt, *unwritten) = self.0.data_thread.with_durable_unless_stalled(apply).await?;
+        (receipt, *unwritten) = self.0.data_thread.with_durable_within(patience, apply).await?;
         Ok(receipt?)
     }
 

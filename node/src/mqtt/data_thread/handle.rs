@@ -32,9 +32,6 @@ use crate::system::clock::Clock;
 /// Ends when the changes of a call are on disk.
 pub type Durable = BoxFuture<'static, Result<(), Unavailable>>;
 
-/// The interval at which a wait for the disk looks for a stall.
-const STALL_LOOK: Duration = Duration::from_millis(100);
-
 /// Time that a stop waits for clients and peers. Shorter: wills and messages stay on the disk until the next start;
 /// longer: a backlog or a slow peer delays each stop as long.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -411,18 +408,19 @@ impl DataThreadHandle {
         durable.await.map(|()| answer)
     }
 
-    /// Like [`Self::with_durable`], but it returns in a stall too. The wait for the disk then comes with the answer.
-    pub async fn with_durable_unless_stalled<T: Send + 'static>(
+    /// Like [`Self::with_durable`], but it returns after `patience`, and at once in a stall. The wait for the disk then comes
+    /// with the answer.
+    pub async fn with_durable_within<T: Send + 'static>(
         &self,
+        patience: Duration,
         work: impl FnOnce(&mut Shard, Now) -> T + Send + 'static,
     ) -> Result<(T, Option<Durable>), Unavailable> {
         let (answer, mut durable) = self.with_receipt(work).await?;
-        while self.0.stall.lock().is_none() {
-            if let Ok(outcome) = tokio::time::timeout(STALL_LOOK, &mut durable).await {
-                return outcome.map(|()| (answer, None));
-            }
+        let patience = if self.0.stall.lock().is_some() { Duration::ZERO } else { patience };
+        match tokio::time::timeout(patience, &mut durable).await {
+            Ok(outcome) => outcome.map(|()| (answer, None)),
+            Err(_) => Ok((answer, Some(durable))),
         }
-        Ok((answer, Some(durable)))
     }
 
     async fn with_receipt<T: Send + 'static>(
