@@ -46,7 +46,7 @@ impl Hardware {
 }
 
 impl Plant for Hardware {
-    fn read(&self, input: &str) -> Result<Reading, String> {
+    fn read(&self, input: &str) -> Result<(Reading, Option<String>), String> {
         let (device, resource) = self.resource_named(input)?;
         device.live(resource)
     }

@@ -46,7 +46,7 @@ pub struct OutputStatus {
     /// The reason why the node leaves the output alone.
     pub hand: Option<String>,
     pub problem: Option<String>,
-    /// No person has chosen the problem.
+    /// The problem is worth an alarm, because no client has caused it.
     pub is_failure: bool,
 }
 

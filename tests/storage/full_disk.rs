@@ -225,7 +225,7 @@ async fn a_node_starts_and_serves_on_a_disk_that_takes_no_write() {
     }
 }
 
-async fn remount(holder: &Running, folder: &Path, mode: &str) {
+pub async fn remount(holder: &Running, folder: &Path, mode: &str) {
     let mut command = Command::new("nsenter");
     command.args([
         "-t",

@@ -5,9 +5,11 @@
 //!                                                                        └─▶ hand, until handle_auto
 //! ```
 //! The node insists only on the safe value. A unit that leaves another value may have been stopped by a person, so the node does
-//! not start it again.
+//! not start it again. In hand, the node still stops a unit that no person has set to run.
 
 use std::fmt::Display;
+
+use serde::{Deserialize, Serialize};
 
 use crate::plant::Demand;
 
@@ -26,6 +28,12 @@ const REPEAT_MS: u64 = 1_000;
 
 /// A write without a confirmation is a problem after this time, which covers one lost frame.
 const UNCONFIRMED_MS: u64 = 3_000;
+
+/// The wait for the read after an answered write, which a busy line delays.
+const READ_BACK_MS: u64 = 15_000;
+
+/// The time for which a start at the unit that the node has undone is a problem.
+const OVERRULED_MS: u64 = 300_000;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Terms<V> {
@@ -54,8 +62,21 @@ pub struct Memory<V> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hand {
     pub cause: String,
-    /// A client has written the output, so a person knows of it.
-    pub is_chosen: bool,
+    pub kind: HandKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HandKind {
+    /// A client has written a value other than the safe one.
+    Set,
+    /// A client has written the safe value, and the unit has not shown it yet.
+    Stopping,
+    Stopped,
+    /// The unit has left its value by itself.
+    Unit,
+    /// The node's own write has had another effect than expected.
+    OwnWrite,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +86,8 @@ pub enum Trouble<'a, V> {
     Unconfirmed(&'a V),
     /// The holder gives no value, for this reason.
     Fallen(&'a str),
+    /// The unit has left its safe value lately, and the node has written that value again.
+    Overruled,
     /// The output has no reading, so the node writes only its safe value.
     Unread,
 }
@@ -82,6 +105,9 @@ pub struct Hold<V> {
     confirmed: Option<Level<V>>,
     write: Option<Write<V>>,
     began_ms: u64,
+    /// The time of the last [`Self::handle_timeout`].
+    now_ms: u64,
+    overruled_until_ms: u64,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -126,6 +152,8 @@ impl<V: Clone + PartialEq + Display> Hold<V> {
             confirmed: memory.running,
             write: None,
             began_ms: now_ms,
+            now_ms,
+            overruled_until_ms: 0,
         }
     }
 
@@ -155,6 +183,7 @@ impl<V: Clone + PartialEq + Display> Hold<V> {
     /// Call this before each other call that follows a pause.
     pub fn handle_timeout(&mut self, now_ms: u64) {
         const NO_VALUE: &str = "the rule has given no value in time";
+        self.now_ms = now_ms;
         match &mut self.lease {
             Lease::Awaited(cause) if now_ms >= self.began_ms + FIRST_DEMAND_MS_MAX => {
                 let cause = cause.take().unwrap_or_else(|| NO_VALUE.to_owned());
@@ -174,8 +203,9 @@ impl<V: Clone + PartialEq + Display> Hold<V> {
     }
 
     /// A client writes the output.
-    pub fn handle_hand(&mut self, cause: String) {
-        self.give_up(Hand { cause, is_chosen: true });
+    pub fn handle_hand(&mut self, cause: String, value: &V) {
+        let kind = if self.is_safe(value) { HandKind::Stopping } else { HandKind::Set };
+        self.give_up(Hand { cause, kind });
     }
 
     /// A person gives the output back. `false`: it was not in hand.
@@ -188,13 +218,25 @@ impl<V: Clone + PartialEq + Display> Hold<V> {
     /// `None`: the output has no good reading now.
     pub fn handle_reading(&mut self, reading: Option<V>) {
         self.shown.clone_from(&reading);
-        let Some(reading) = reading.filter(|_| self.hand.is_none()) else { return };
-        let cause = match self.write.take() {
+        let Some(reading) = reading else { return };
+        let hand = match self.write.take() {
             Some(write) => self.read_back(write, &reading),
             None => self.check_confirmed(&reading),
         };
-        if let Some(cause) = cause {
-            self.give_up(Hand { cause, is_chosen: false });
+        let is_safe = self.is_safe(&reading);
+        let is_target = self.target() == Some(&reading);
+        match (&mut self.hand, hand) {
+            (None, Some(hand)) => self.give_up(hand),
+            (Some(Hand { kind: kind @ HandKind::Stopping, .. }), _) if is_safe => {
+                *kind = HandKind::Stopped;
+                self.write = None;
+                self.confirmed = None;
+            }
+            // The unit was only slow.
+            (Some(Hand { kind: HandKind::OwnWrite, .. }), _) if is_target && !is_safe => {
+                self.handle_auto();
+            }
+            _ => {}
         }
     }
 
@@ -215,8 +257,11 @@ impl<V: Clone + PartialEq + Display> Hold<V> {
 
     /// The value that [`Self::poll_write`] would give.
     pub fn due_write(&self, now_ms: u64) -> Option<&V> {
-        let target = self.target().filter(|_| self.hand.is_none())?;
+        let target = self.target()?;
         let is_safe = self.is_safe(target);
+        if self.hand.as_ref().is_some_and(|hand| !(is_safe && hand.permits_stop())) {
+            return None;
+        }
         let Some(write) = &self.write else {
             let is_confirmed = self.confirmed.as_ref().is_some_and(|it| it.value == *target);
             // A unit that has never answered is not known to run.
@@ -229,7 +274,7 @@ impl<V: Clone + PartialEq + Display> Hold<V> {
         let is_due = match write.stage {
             Stage::Sent => false,
             _ if is_safe && !is_same => true,
-            _ if is_safe => now_ms >= write.sent_ms + REPEAT_MS,
+            _ if is_safe => now_ms >= write.sent_ms + write.patience_ms(REPEAT_MS),
             _ if self.is_insisted(&write.level.value) => {
                 is_read && (!is_same || now_ms >= write.sent_ms + REPEAT_MS)
             }
@@ -292,12 +337,17 @@ impl<V: Clone + PartialEq + Display> Hold<V> {
     }
 
     pub fn trouble(&self, now_ms: u64) -> Option<Trouble<'_, V>> {
-        let late = self.write.as_ref().filter(|write| now_ms >= write.first_ms + UNCONFIRMED_MS);
+        let late = self.write.as_ref().filter(|write| {
+            let wait_ms =
+                if write.retries > 0 { UNCONFIRMED_MS } else { write.patience_ms(UNCONFIRMED_MS) };
+            now_ms >= write.first_ms + wait_ms
+        });
         let is_unread = self.shown.is_none() && now_ms >= self.began_ms + FIRST_DEMAND_MS_MAX;
         match (&self.hand, late, &self.lease) {
             (Some(hand), ..) => Some(Trouble::Hand(hand)),
             (_, Some(write), _) => Some(Trouble::Unconfirmed(&write.level.value)),
             (.., Lease::Ended(cause)) => Some(Trouble::Fallen(cause)),
+            _ if now_ms < self.overruled_until_ms => Some(Trouble::Overruled),
             _ => is_unread.then_some(Trouble::Unread),
         }
     }
@@ -324,7 +374,7 @@ impl<V: Clone + PartialEq + Display> Hold<V> {
     }
 
     /// Returns the reason for hand.
-    fn read_back(&mut self, mut write: Write<V>, reading: &V) -> Option<String> {
+    fn read_back(&mut self, mut write: Write<V>, reading: &V) -> Option<Hand> {
         let value = write.level.value.clone();
         let is_shown = write.level.has(reading);
         if write.stage == Stage::Sent {
@@ -351,14 +401,37 @@ impl<V: Clone + PartialEq + Display> Hold<V> {
             _ => None,
         };
         self.write = Some(write);
-        cause
+        cause.map(|cause| Hand { cause, kind: HandKind::OwnWrite })
     }
 
     /// Returns the reason for hand.
-    fn check_confirmed(&mut self, reading: &V) -> Option<String> {
+    fn check_confirmed(&mut self, reading: &V) -> Option<Hand> {
         let left = self.confirmed.take_if(|level| !level.has(reading))?;
-        (!self.is_insisted(&left.value))
-            .then(|| format!("the unit has changed from {} to {reading} by itself", left.reading))
+        let is_wanted = self.write.is_none() && self.target() == Some(&left.value);
+        if is_wanted && self.is_safe(&left.value) && !self.terms.insists {
+            self.overruled_until_ms = self.now_ms + OVERRULED_MS;
+        }
+        let cause = format!("the unit has changed from {} to {reading} by itself", left.reading);
+        (!self.is_insisted(&left.value)).then_some(Hand { cause, kind: HandKind::Unit })
+    }
+}
+
+impl Hand {
+    /// A client has written the output, so a person knows of it.
+    pub fn is_chosen(&self) -> bool {
+        matches!(self.kind, HandKind::Set | HandKind::Stopping | HandKind::Stopped)
+    }
+
+    /// No person wants the unit to run, so the node may still write the safe value.
+    fn permits_stop(&self) -> bool {
+        matches!(self.kind, HandKind::Stopping | HandKind::OwnWrite)
+    }
+}
+
+impl<V> Write<V> {
+    /// `usual_ms`, unless the write has had no failure and its read is still to come.
+    fn patience_ms(&self, usual_ms: u64) -> u64 {
+        if self.stage != Stage::Missed && self.readings == 0 { READ_BACK_MS } else { usual_ms }
     }
 }
 

@@ -4,8 +4,8 @@ use outpost_model::Reading;
 
 /// The wired devices of one node. No call waits for a device or for the disk.
 pub trait Plant: Send + Sync {
-    /// The newest reading of a resource. The error says why there is no such resource.
-    fn read(&self, input: &str) -> Result<Reading, String>;
+    /// The newest reading of a resource, and the label of its value. The error says why there is no such resource.
+    fn read(&self, input: &str) -> Result<(Reading, Option<String>), String>;
 
     /// The reason why a rule cannot hold an output.
     fn check_hold(&self, output: &str, rule: &str) -> Result<(), String>;
@@ -53,7 +53,7 @@ pub struct NoPlant;
 const NO_DEVICES: &str = "this build has no wired devices";
 
 impl Plant for NoPlant {
-    fn read(&self, _: &str) -> Result<Reading, String> {
+    fn read(&self, _: &str) -> Result<(Reading, Option<String>), String> {
         Err(NO_DEVICES.to_owned())
     }
 

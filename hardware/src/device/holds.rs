@@ -174,6 +174,7 @@ impl Device {
         let (resource, held) = due.max_by_key(|(_, held)| urgency(held))?;
         let value = held.hold.poll_write(now_ms)?;
         let order = Order::new(resource, value.to_string().as_bytes(), Sender::Hold);
+        inner.outcomes.forget_failure(&order.resource);
         // After a crash, the row must show that the unit may run.
         self.store_outputs(inner);
         inner.wake();
@@ -193,9 +194,10 @@ impl Device {
     }
 
     /// A client's command has been admitted, and the node leaves the output to that client.
-    pub(super) fn note_hand(&self, inner: &mut Inner, resource: &str) {
+    pub(super) fn note_hand(&self, inner: &mut Inner, resource: &str, value: &Value) {
         if let Some(held) = inner.outputs.holds.get_mut(resource) {
-            held.hold.handle_hand(BY_CLIENT.to_owned());
+            let level = inner.topics.level(resource, value);
+            held.hold.handle_hand(BY_CLIENT.to_owned(), level.as_ref().unwrap_or(value));
             self.review_holds(inner);
         }
     }
@@ -214,14 +216,14 @@ impl Device {
             }
         };
         let mut all: Vec<_> = inner.outputs.holds.iter().map(of_hold).collect();
-        for (resource, text) in inner.outcomes.failures(now_ms) {
+        for (resource, text, is_failure) in inner.outcomes.failures(now_ms) {
             let place = all.iter().position(|one| one.resource == resource).unwrap_or_else(|| {
                 all.push(OutputStatus { resource: resource.to_owned(), ..OutputStatus::default() });
                 all.len() - 1
             });
             let earlier = all[place].problem.take().map_or_default(|problem| problem + "; ");
             all[place].problem = Some(earlier + text);
-            all[place].is_failure = true;
+            all[place].is_failure |= is_failure;
         }
         all
     }
@@ -232,6 +234,7 @@ impl Device {
             Trouble::Hand(_) => "hand",
             Trouble::Unconfirmed(_) => "unconfirmed",
             Trouble::Fallen(_) => "fallen",
+            Trouble::Overruled => "overruled",
             Trouble::Unread => "unread",
         });
         if kind == held.logged {
@@ -250,7 +253,7 @@ impl Device {
 
 /// A person who has taken an output needs no alarm about that.
 fn is_failure(trouble: &Trouble<'_, Value>) -> bool {
-    !matches!(trouble, Trouble::Hand(hand) if hand.is_chosen)
+    !matches!(trouble, Trouble::Hand(hand) if hand.is_chosen())
 }
 
 fn describe(trouble: &Trouble<'_, Value>, held: &Held) -> String {
@@ -266,6 +269,9 @@ fn describe(trouble: &Trouble<'_, Value>, held: &Held) -> String {
             Some(safe) => format!("has its safe value {safe} in place of rule {rule}: {cause}"),
             None => format!("keeps its value without rule {rule}: {cause}"),
         },
+        Trouble::Overruled => {
+            format!("was started at the unit, and has got its safe value again for rule {rule}")
+        }
         Trouble::Unread => format!("has no reading, so rule {rule} cannot set it"),
     }
 }

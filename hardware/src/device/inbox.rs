@@ -146,7 +146,7 @@ impl Device {
         }
         inner.wishes.replace(&command.order.resource);
         self.note_command(inner, &command.order, &command.value);
-        self.note_hand(inner, &command.order.resource);
+        self.note_hand(inner, &command.order.resource, &command.value);
         inner.commands.push_back(command);
         inner.wake();
     }

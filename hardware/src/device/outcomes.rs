@@ -86,6 +86,8 @@ struct Failure {
     /// The readings that end the failure.
     confirming: Vec<Value>,
     listed_from_ms: u64,
+    /// A client has sent something that the device never takes. An alarm for that would hide the next real one.
+    is_mistake: bool,
     /// The end of a failure whose resource does not exist.
     until_ms: Option<u64>,
 }
@@ -108,10 +110,15 @@ impl Order {
 }
 
 impl Outcomes {
-    /// The resource and the text of each failure that is a problem.
-    pub fn failures(&self, now_ms: u64) -> impl Iterator<Item = (&str, &str)> {
+    /// The resource and the text of each failure that is a problem, and whether it is worth an alarm.
+    pub fn failures(&self, now_ms: u64) -> impl Iterator<Item = (&str, &str, bool)> {
         let listed = self.failures.iter().filter(move |(_, one)| now_ms >= one.listed_from_ms);
-        listed.map(|(resource, one)| (&**resource, &*one.text))
+        listed.map(|(resource, one)| (&**resource, &*one.text, !one.is_mistake))
+    }
+
+    /// The holder of the resource writes it anew.
+    pub fn forget_failure(&mut self, resource: &str) {
+        self.failures.remove(resource);
     }
 
     /// The readings that answered writes wait for.
@@ -124,7 +131,13 @@ impl Outcomes {
     /// A failure that no command of this process has had.
     pub fn add_failure(&mut self, order: &Order, value: Value, what: &str, listed_from_ms: u64) {
         let text = format!("{} {what}", order.subject());
-        let failure = Failure { text, confirming: vec![value], listed_from_ms, until_ms: None };
+        let failure = Failure {
+            text,
+            confirming: vec![value],
+            listed_from_ms,
+            is_mistake: false,
+            until_ms: None,
+        };
         self.failures.insert(order.resource.clone(), failure);
     }
 }
@@ -330,6 +343,8 @@ impl Device {
             text: format!("{} {what}", order.subject()),
             confirming: confirming.to_vec(),
             listed_from_ms: earlier_ms.unwrap_or(now_ms + LISTED_AFTER_MS),
+            is_mistake: matches!(order.sender, Sender::Client)
+                && !confirming.iter().any(|value| inner.topics.level(resource, value).is_ok()),
             until_ms: is_stray.then_some(now_ms + STRAY_NOTICE_MS),
         };
         failures.insert(name.to_owned(), failure);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use outpost_peripherals::hold::{Hand, Hold, Level, Memory};
+use outpost_peripherals::hold::{Hand, HandKind, Hold, Level, Memory};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -12,6 +12,8 @@ use crate::Value;
 
 /// The time in which a rule may command a pin again after a reset, before the difference is a problem.
 const RESET_NOTICE_MS: u64 = 10_000;
+
+const PIN_RESET: &str = "a client had set it, and the pin has since returned to its initial state";
 
 #[derive(Default)]
 pub(super) struct Outputs {
@@ -44,8 +46,8 @@ pub(crate) struct Row {
 struct StoredHold {
     rule: String,
     insists: bool,
-    /// The cause, and whether a client has chosen it.
-    hand: Option<(String, bool)>,
+    /// The cause, and its kind.
+    hand: Option<(String, HandKind)>,
     /// The written value, and its reading.
     running: Option<[String; 2]>,
 }
@@ -90,7 +92,7 @@ impl Outputs {
             let hold = StoredHold {
                 rule: held.rule.clone(),
                 insists: held.insists,
-                hand: hand.map(|hand| (hand.cause, hand.is_chosen)),
+                hand: hand.map(|hand| (hand.cause, hand.kind)),
                 running: running.map(|level| [level.value, level.reading].map(|it| it.to_string())),
             };
             (resource.clone(), hold)
@@ -117,7 +119,12 @@ impl Device {
             let running = stored.running.as_ref().and_then(|[value, reading]| {
                 Some(Level { value: parse(value)?, reading: parse(reading)? })
             });
-            let hand = stored.hand.clone().map(|(cause, is_chosen)| Hand { cause, is_chosen });
+            let hand = stored.hand.clone().map(|(cause, kind)| match kind {
+                HandKind::Set if inner.topics.is_pin(resource) => {
+                    Hand { cause: PIN_RESET.to_owned(), kind: HandKind::Unit }
+                }
+                kind => Hand { cause, kind },
+            });
             let holder = (&*stored.rule, stored.insists);
             // An edit may have removed the resource or its safe value.
             _ = self.begin_hold(inner, resource, holder, Memory { hand, running });

@@ -63,6 +63,9 @@ impl Device {
             if self.config.interval_ms.unwrap_or(self.spec.interval_ms) == 0 {
                 record["on_change"] = true.into();
             }
+            if inner.is_retired {
+                record["stopped"] = true.into();
+            }
             if date.is_uncertain() {
                 record["time_uncertain"] = true.into();
             }

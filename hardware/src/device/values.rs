@@ -169,8 +169,8 @@ impl Topics {
 }
 
 impl Device {
-    /// The newest reading, with the number behind a label as its value. A rule needs the device, so a pause ends soon.
-    pub fn live(&self, resource: &str) -> Result<Reading, String> {
+    /// The newest reading, with the number behind a label as its value, and that label. A rule needs the device, so a pause ends soon.
+    pub fn live(&self, resource: &str) -> Result<(Reading, Option<String>), String> {
         let inner = &mut *self.inner.lock();
         self.hurry(inner);
         let slot = inner.topics.slot(resource)?;
@@ -178,8 +178,11 @@ impl Device {
             return Err(format!("{resource} gives events, which have no present value"));
         }
         let reading = self.reading_now(inner, slot);
-        let value = typed(&reading.value, slot.labels.as_ref()).0;
-        Ok(Reading { value, ..reading })
+        let (number, label) = typed(&reading.value, slot.labels.as_ref());
+        let label = label.map(str::to_owned);
+        // Several numbers may share a label.
+        let value = if number.is_null() { reading.value } else { number };
+        Ok((Reading { value, ..reading }, label))
     }
 
     /// The newest value of each resource, or null unless its reading is good.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use outpost_flow::QueueFull;
 use outpost_membership::timeline::property::StatedTime;
+use outpost_model::topic::pattern_matches;
 use outpost_model::{Message, Now, QoS};
 use outpost_mqtt::window::Outbound;
 use outpost_telemetry::Step;
@@ -11,6 +12,7 @@ use outpost_telemetry::Step;
 use super::{FeedEntry, is_event_topic};
 use crate::ledger::{DropReason, Ledger};
 use crate::record::{DeliveryRecord, EntryRecord};
+use crate::rules::{OUTCOME_CONTENT, content_type};
 use crate::session::SessionId;
 use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::session::overtaking::SHORT_QUEUE;
@@ -19,6 +21,16 @@ use crate::shard::{LocalPublish, MessageIds, Scheduler, Sessions, Shard, ShardJo
 
 /// Bytes of QoS 0 entries that a feed keeps in memory. Further entries go to disk.
 const BUFFER_BYTES: usize = 4 << 20;
+
+impl SessionSlot {
+    /// A feed gets the outcomes of commands only by a filter that ends in `/result`. One on `hw/#` would take them for values.
+    fn passes_over(&self, message: &Message) -> bool {
+        let names_it =
+            |filter: &str| filter.ends_with("/result") && pattern_matches(filter, &message.topic);
+        content_type(message) == Some(OUTCOME_CONTENT)
+            && !self.subscriptions.iter().any(|(filter, _)| names_it(filter))
+    }
+}
 
 impl Sessions {
     fn write_feed_row(
@@ -68,7 +80,7 @@ impl Shard {
         message: &Arc<Message>,
         from: Option<SessionId>,
     ) {
-        if is_event_topic(&message.topic) {
+        if is_event_topic(&message.topic) || self.sessions[session].passes_over(message) {
             return;
         }
         let entry = self.new_entry(session, message, from);

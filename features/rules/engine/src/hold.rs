@@ -4,7 +4,8 @@
 
 use outpost_actors::shard::LocalPublish;
 use outpost_model::duration::parse_ms;
-use outpost_peripherals::plant::{Demand, split_name};
+use outpost_model::{Quality, Reading};
+use outpost_peripherals::plant::{Demand, Plant, split_name};
 use outpost_rule_sql::{Plan, Value, Verdict};
 
 use crate::Hold;
@@ -69,6 +70,21 @@ impl HoldStep {
     }
 }
 
+/// A resource that the node lacks counts as failed.
+pub(crate) fn read(plant: &dyn Plant, input: &str) -> (Reading, Option<String>) {
+    let failed = |cause| Reading { quality: Quality::Failed, cause, ..Reading::default() };
+    plant.read(input).unwrap_or_else(|why| (failed(Some(why)), None))
+}
+
+/// The reason why a holder cannot use a reading.
+pub(crate) fn check_input(input: &str, reading: &Reading) -> Result<(), String> {
+    if reading.quality == Quality::Good {
+        return Ok(());
+    }
+    let cause = reading.cause.as_ref().map_or_default(|cause| format!(" ({cause})"));
+    Err(format!("{input} is {}{cause}", reading.quality.name()))
+}
+
 /// A result is the value itself, or an object with that value as its only member.
 fn demand_of(result: &[u8]) -> Demand {
     let whole = Value::parse(result).unwrap_or_else(|| Value::bytes(result));
@@ -85,6 +101,8 @@ fn demand_of(result: &[u8]) -> Demand {
 
 #[cfg(test)]
 mod tests {
+    use outpost_rule_sql::Dialect;
+
     use super::*;
 
     #[test]
@@ -106,7 +124,9 @@ mod tests {
     #[test]
     fn a_lease_follows_from_the_timer_or_must_be_given() {
         let lease_ms = |from: &str, lease: Option<&str>| {
-            let plan = Plan::compile(&format!("SELECT 1 AS v FROM \"{from}\""), None).unwrap();
+            let plan =
+                Plan::compile(&format!("SELECT 1 AS v FROM \"{from}\""), Some(Dialect::Emqx))
+                    .unwrap();
             let hold = Hold { output: "a/b".into(), lease: lease.map(Into::into), insist: false };
             HoldStep::compile(&hold, &plan).ok().map(|step| step.lease_ms)
         };

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use outpost_actors::cell::panic_text;
-use outpost_model::{Quality, Reading};
+use outpost_model::Reading;
 use outpost_peripherals::plant::{NoPlant, Plant};
 use outpost_rule_sql::limits::{RESULT_BYTES_MAX, RESULTS_MAX};
 use outpost_rule_sql::{Closed, EvalError, Event, Host, Mended, Sources, State, Verdict};
@@ -12,7 +12,7 @@ use outpost_wasm::{CallError, Input, Runtime};
 
 use crate::action::Output;
 use crate::template::Source;
-use crate::{Program, Sample, Settings};
+use crate::{Program, Sample, Settings, hold};
 
 /// Evaluations of a message that fails. After the last one it is kept aside (`outpost_rules_evaluations_total`).
 pub const RULE_TRIES_MAX: usize = 3;
@@ -220,7 +220,7 @@ struct EventHost<'a> {
     log: Vec<String>,
     is_unavailable: bool,
     /// The wired inputs, as this event has first seen them.
-    readings: Vec<(String, Reading)>,
+    readings: Vec<(String, (Reading, Option<String>))>,
     /// A decision has rested on a failed value.
     is_blind: bool,
 }
@@ -286,14 +286,10 @@ impl EventHost<'_> {
     /// The reason why a holder must not decide. A rule that asks for the quality of an input handles that input itself.
     fn check_inputs(&mut self, program: &Program, event: &Event<'_>) -> Result<(), String> {
         for input in program.plan.inputs().iter().filter(|input| !input.is_checked) {
-            let Reading { quality, cause, .. } = self.wired(&input.name);
-            if quality != Quality::Good {
-                let cause = cause.map_or_default(|cause| format!(" ({cause})"));
-                return Err(format!("{} is {}{cause}", input.name, quality.name()));
-            }
+            hold::check_input(&input.name, &self.wired(&input.name).0)?;
         }
         if self.is_blind || event.is_withdrawal() {
-            return Err("a wired value of its rule has failed".to_owned());
+            return Err("its last result has followed from a failed value".to_owned());
         }
         Ok(())
     }
@@ -343,12 +339,11 @@ impl Host for EventHost<'_> {
         })
     }
 
-    fn wired(&mut self, input: &str) -> Reading {
+    fn wired(&mut self, input: &str) -> (Reading, Option<String>) {
         if let Some((_, reading)) = self.readings.iter().find(|(name, _)| name == input) {
             return reading.clone();
         }
-        let failed = |cause| Reading { quality: Quality::Failed, cause, ..Reading::default() };
-        let reading = self.surroundings.plant().read(input).unwrap_or_else(|why| failed(Some(why)));
+        let reading = hold::read(self.surroundings.plant(), input);
         self.readings.push((input.to_owned(), reading.clone()));
         reading
     }

@@ -195,12 +195,6 @@ impl Program {
         }
     }
 
-    /// Only a filter that ends in `/result` gets the outcomes of commands. A rule on `hw/#` would take them for values.
-    pub(crate) fn reads_outcome(&self, topic: &str) -> bool {
-        let mut filters = self.plan.filters().iter();
-        filters.any(|filter| filter.as_str().ends_with("/result") && filter.matches(topic))
-    }
-
     pub(crate) fn feed(&self, name: &str) -> FeedSpec {
         let filters = self.plan.filters().iter().filter(|one| !one.as_str().starts_with(TIMERS));
         let ingest = TopicFilter::new(format!("{INGEST_TOPICS}{name}/#")).ok();

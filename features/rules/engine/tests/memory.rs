@@ -56,7 +56,8 @@ fn each_function_takes_less_than_three_times_the_payload() {
                 .chain(compile(Dialect::Aws, "*").filter(|_| *arguments == "X"))
         });
         let plans: Vec<_> = forms.collect();
-        assert!(!plans.is_empty() || name == "get_mqtt_property", "no call of {name} loads");
+        let takes_only_words = ["get_mqtt_property", "quality", "wired"].contains(&name);
+        assert!(!plans.is_empty() || takes_only_words, "no call of {name} loads");
         for (number, plan) in plans.iter().enumerate().step_by(stride) {
             // The payloads take turns, which keeps the test short.
             let payload = &payloads[number % payloads.len()];

@@ -31,7 +31,9 @@ pub(crate) struct Scope<'a> {
     pub fault: Option<&'a Expr>,
     /// The failed wired values that the terms so far depend on.
     pub failures: u32,
-    /// A term may give such a value.
+    /// The value of the last `wired()` with its label, if it has one.
+    pub labelled: Option<(Value<'static>, String)>,
+    /// A term may give a failed value.
     may_fail: bool,
     work_left: usize,
     error: Option<EvalError>,
@@ -50,6 +52,7 @@ impl<'a> Scope<'a> {
             answers: Vec::new(),
             fault: None,
             failures: 0,
+            labelled: None,
             may_fail: event.wired.is_some() || plan.reads_shadows,
             work_left: WORK_MAX,
             error: None,

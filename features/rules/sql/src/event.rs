@@ -45,9 +45,9 @@ pub trait Host {
 
     fn random(&mut self) -> u64;
 
-    /// The newest reading of a wired resource of this node, such as `tank/level`.
-    fn wired(&mut self, _input: &str) -> Reading {
-        Reading { quality: Quality::Failed, ..Reading::default() }
+    /// The newest reading of a wired resource of this node, such as `tank/level`, and the label of its value.
+    fn wired(&mut self, _input: &str) -> (Reading, Option<String>) {
+        (Reading { quality: Quality::Failed, ..Reading::default() }, None)
     }
 
     /// A decision of the rule has rested on a wired value that has failed.

@@ -49,6 +49,12 @@ impl Event<'_> {
         self.wired == Some(Wired::Number) && self.payload.is_empty()
     }
 
+    /// Whether this is the last record of a device that its node stops. The device itself has not failed.
+    pub(crate) fn is_stop(&self) -> bool {
+        let record = (self.wired == Some(Wired::Record)).then(|| Value::parse(self.payload));
+        record.flatten().is_some_and(|record| record.member("stopped") == Value::Bool(true))
+    }
+
     /// Whether the device may have been read without a gap for this time. A killed node cannot announce its gap, so the records
     /// after the gap have the time since its end.
     pub(crate) fn is_watched_for(&self, span_ms: f64) -> bool {
@@ -161,6 +167,7 @@ impl Scope<'_> {
     }
 
     /// Like [`Self::wired_numbers`], but two texts are equal only letter by letter, as the labels `1.1` and `1.10` need.
+    /// A text is compared with the label of a `wired()`.
     #[inline]
     pub fn wired_operands(
         &self,
@@ -168,6 +175,13 @@ impl Scope<'_> {
         left: &Value<'_>,
         right: &Value<'_>,
     ) -> Option<Operands> {
+        if let Some((number, label)) = self.labelled.as_ref().filter(|_| comparison.is_equality()) {
+            let mut orders = [(left, right), (right, left)].into_iter();
+            let text = orders.find_map(|(one, other)| other.as_str().filter(|_| one == number));
+            if let Some(text) = text {
+                return Some((label.clone().into(), text.to_owned().into()));
+            }
+        }
         self.wired_numbers(left, right)
             .filter(|_| !comparison.is_equality() || left.as_str().and(right.as_str()).is_none())
     }

@@ -41,6 +41,7 @@ fn the_safe_value_is_written_until_the_unit_shows_it() {
     assert_eq!(pump.second(Some(Demand::Keep), Frame::Arrives), SAFE);
     pump.register = 1;
     assert_eq!(pump.second(Some(Demand::Keep), Frame::Arrives), SAFE, "a start at the unit");
+    assert_eq!(pump.hold.trouble(pump.now_ms), Some(Trouble::Overruled));
 }
 
 #[test]
@@ -83,9 +84,45 @@ fn a_restart_does_not_stop_a_unit_whose_inputs_come_in_time() {
 #[test]
 fn in_hand_not_even_a_bad_input_causes_a_write() {
     let mut pump = Pump::running();
-    pump.hold.handle_hand("a client".to_owned());
+    pump.hold.handle_hand("a client".to_owned(), &2);
     pump.register = 2;
     assert_eq!(pump.second(Some(bad()), Frame::Arrives), 2);
+}
+
+#[test]
+fn a_unit_that_limits_its_value_or_misses_the_stop_of_a_person_is_still_stopped() {
+    let mut limited = Pump::new(false);
+    limited.second(Some(Demand::Value(2)), Frame::IsIgnored);
+    limited.register = 1;
+    let mut missed = Pump::running();
+    missed.hold.handle_hand("a client".to_owned(), &SAFE);
+    for pump in [&mut limited, &mut missed] {
+        let demands = [2, SAFE, 2].map(Demand::Value);
+        assert_eq!(demands.map(|demand| pump.second(Some(demand), Frame::Arrives)), [1, 0, 0]);
+        assert!(pump.hold.hand().is_some());
+    }
+    missed.register = 1;
+    assert_eq!(missed.second(Some(bad()), Frame::Arrives), 1, "the person has started it since");
+}
+
+#[test]
+fn a_unit_that_shows_its_value_late_leaves_hand() {
+    let mut pump = Pump::new(false);
+    (0..5).for_each(|_| _ = pump.second(Some(Demand::Value(1)), Frame::IsIgnored));
+    assert!(pump.hold.hand().is_some());
+    pump.register = 1;
+    pump.second(Some(Demand::Keep), Frame::Arrives);
+    assert_eq!(pump.hold.trouble(pump.now_ms), None);
+}
+
+#[test]
+fn an_answered_stop_waits_for_its_read_on_a_busy_line() {
+    let mut pump = Pump::running();
+    pump.hold.handle_demand(Demand::Value(SAFE), 60_000);
+    assert_eq!(pump.hold.poll_write(2_000), Some(SAFE));
+    pump.hold.handle_answered(None);
+    assert_eq!((pump.hold.due_write(9_000), pump.hold.trouble(9_000)), (None, None));
+    assert_eq!(pump.hold.due_write(17_000), Some(&SAFE));
 }
 
 #[test]

@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::shard::FeedView;
@@ -49,6 +50,8 @@ use crate::shadow::ShadowHandle;
 use crate::system::blocking::spawn_blocking;
 
 const ROLE: &str = "rules";
+
+const OPEN_LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The prefix of the rules' rows in the registry.
 const ROWS: &str = "rule/";
@@ -215,12 +218,10 @@ impl RuleFeature {
         is_settled.await.map(|()| changed).map_err(|_| Unavailable)
     }
 
-    /// Waits until the engine has read its rules, after a start.
-    async fn opened(&self) -> Result<(), Unavailable> {
-        if self.briefly(|running| running.is_open).await {
-            Ok(())
-        } else {
-            self.settle(|_| ()).await
+    /// Waits until the engine has read its rules, after a start. That needs no write.
+    async fn opened(&self) {
+        while !self.briefly(|running| running.is_open).await {
+            tokio::time::sleep(OPEN_LOOK_EVERY).await;
         }
     }
 

@@ -80,25 +80,29 @@ impl RuleFeature {
 
     async fn open(&self, sources: &mut Sources) -> Result<(), Failure> {
         let read = |shard: &mut Shard, _| shard.feeds(RULE_FEEDS);
-        let (feeds, unwritten) =
-            self.0.data_thread.with_durable_within(DISK_PATIENCE, read).await?;
-        // The last engine's commits must be readable. A node that starts in a stall has made none.
-        if let Some(unwritten) = unwritten.filter(|_| self.0.has_opened.load(Relaxed)) {
-            unwritten.await?;
-        }
-        self.0.has_opened.store(true, Relaxed);
+        // The commits of an earlier engine must be readable. The first one waits for no write, which a worn card may never take.
+        let is_first = !self.0.has_opened.load(Relaxed);
+        let data_thread = &self.0.data_thread;
+        let feeds = if is_first {
+            data_thread.with(read).await
+        } else {
+            data_thread.with_durable(read).await
+        }?;
         let settings = settings(&sources.live.borrow_and_update());
         self.open_sink_feeds(&settings).await?;
         let catalog = sources.modules.borrow_and_update().clone();
         self.blocking(move |shared| {
             // With `durability = "memory"` the last commit may not be readable yet.
-            shared.store.sync_unless_stalled()?;
+            if !is_first {
+                shared.store.sync_unless_stalled()?;
+            }
             let engine =
                 Engine::open(settings, &shared.stored_rules(), &catalog, &*shared.store, &feeds)?;
             let mut running = shared.running.lock();
             shared.plant.plant().set_holders(engine.holders());
             running.engine = engine;
             running.is_open = true;
+            shared.has_opened.store(true, Relaxed);
             Ok(())
         })
         .await

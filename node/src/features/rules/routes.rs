@@ -158,7 +158,7 @@ async fn why(rules: Rules, name: Name, query: Query<ExplainRuleQuery>) -> Answer
     let rule = name.clone();
     let mut message = given.map(|json| sample(&json)).transpose()?;
     rules.mark_wired(message.as_mut_slice()).await;
-    within(rules.opened()).await?.map_err(ApiError::unavailable)?;
+    within(rules.opened()).await?;
     let explanation = rules.blocking(move |shared| {
         shared.running.lock().engine.why(&rule, message, &mut NodeSurroundings::new(shared))
     });
@@ -247,7 +247,7 @@ async fn read<T: Send + 'static>(
     rules: &Rules,
     read: impl FnOnce(&Engine) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    within(rules.opened()).await?.map_err(ApiError::unavailable)?;
+    within(rules.opened()).await?;
     Ok(rules.briefly(|running| read(&running.engine)).await)
 }
 
@@ -255,7 +255,7 @@ async fn settle<T: Send + 'static>(
     rules: &Rules,
     change: impl FnOnce(&mut Engine) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    within(rules.opened()).await?.map_err(ApiError::unavailable)?;
+    within(rules.opened()).await?;
     within(rules.settle(change)).await?.map_err(ApiError::unavailable)
 }
 

@@ -17,6 +17,10 @@ async fn each_command_has_an_outcome_and_a_failure_names_its_rule() {
     let node = Node::start(folder.path(), &unit.device("")).await;
     node.shows("hw/plc/availability", "online").await;
     add(node.http, "stop", &sender(r#"SELECT 0 AS v FROM "full""#, RUN)).await;
+    for (name, filter) in [("outcomes", "hw/+/+/result"), ("values", "hw/#")] {
+        let sql = format!(r#"SELECT 1 AS v FROM "{filter}" WHERE topic(4) = 'result'"#);
+        add(node.http, name, &sender(&sql, "seen")).await;
+    }
     let mut client = Client::connect(node.mqtt, Options::v5("panel")).await;
     client.subscribe("hw/plc/+/result", 1).await;
     let mut outcome = async |topic: &str, payload: &str| -> Value {
@@ -33,6 +37,9 @@ async fn each_command_has_an_outcome_and_a_failure_names_its_rule() {
     assert_eq!(outcome(RUN, "0").await["outcome"], "done");
     is_calm_about(node.http, "output plc/run").await;
     assert!(client.try_publish("hw/plc/run/result", "{}", 1).await.is_err(), "nobody forges one");
+
+    reaches(node.http, "outcomes", "/counts/fired", 4).await;
+    reaches(node.http, "values", "/counts/fired", 0).await;
 
     let mistyped = sender(r#"SELECT 0 AS v FROM "empty""#, "hw/pcl/run/set");
     let answer = put(node.http, "typo", &mistyped).await.1;

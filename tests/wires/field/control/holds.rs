@@ -5,8 +5,8 @@ use serde_json::json;
 use super::super::Node;
 use super::unit::{LEVEL, OPEN, RUN, Unit};
 use super::{FILL, SAFE, add, evaluates, holder, is_calm_about, lists, put, sender};
-use crate::storage::full_disk::{fill, hold_disk};
-use crate::support::client::{Client, Options};
+use crate::storage::full_disk::{fill, hold_disk, remount};
+use crate::support::client::{Client, Options, Properties};
 use crate::support::{http, until};
 
 const PUMP: &str = "output plc/run";
@@ -85,6 +85,56 @@ async fn a_person_wins_over_restarts_until_the_output_is_given_back() {
 }
 
 #[e2e]
+async fn a_holder_watches_its_inputs_between_its_evaluations() {
+    let unit = Unit::start().await;
+    unit.set(OPEN, 1);
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(folder.path(), &unit.device(SAFE)).await;
+    add(node.http, "fill", &holder(&FILL.replace("100ms", "1d"))).await;
+    unit.runs(1).await;
+    unit.state().failed.insert(LEVEL);
+    unit.runs(0).await;
+    unit.state().failed.clear();
+    unit.runs(1).await;
+
+    let sensor = Unit::start().await;
+    let config = unit.device(SAFE) + &sensor.device("").replace("'plc'", "'tank'");
+    node.process.terminate().await;
+    let node = Node::start(folder.path(), &config).await;
+    let hold = json!({ "hold": { "output": "plc/run", "for": "1h" } });
+    let sql = r#"SELECT VALUE payload FROM "hw/tank/level""#;
+    add(node.http, "fill", &json!({ "sql": sql, "dialect": "emqx", "actions": [hold] })).await;
+    sensor.set(LEVEL, 5);
+    unit.runs(5).await;
+    drop(sensor);
+    unit.runs(0).await;
+}
+
+#[e2e]
+async fn a_mistake_of_a_client_raises_no_alarm_and_a_pin_that_has_lost_its_hand_value_does() {
+    let folder = tempfile::tempdir().unwrap();
+    let fan = "[[hardware.device]]\nname = 'fan'\ndriver = 'relay'\nboard = 'simulated'\nline = 1";
+    let node = Node::start(folder.path(), fan).await;
+    let hold = json!({ "hold": { "output": "fan/state" } });
+    let sql = r#"SELECT VALUE 'off' FROM "$timer/100ms""#;
+    add(node.http, "cool", &json!({ "sql": sql, "dialect": "emqx", "actions": [hold] })).await;
+    evaluates(node.http, "cool").await;
+    let person = Client::connect(node.mqtt, Options::v5("person")).await;
+    person.publish("hw/fan/set", "start", 1).await;
+    lists(node.http, "output fan/state", "was refused").await;
+    let is_stuck =
+        async |api| http::get(api, "/api/v1/alarms").await.1.to_string().contains("stuck");
+    person.publish("hw/fan/set", "on", 1).await;
+    node.shows("hw/fan/state", "on").await;
+    evaluates(node.http, "cool").await;
+    assert!(!is_stuck(node.http).await);
+    node.process.terminate().await;
+    let node = Node::start(folder.path(), fan).await;
+    lists(node.http, "output fan/state", "has since returned to its initial state").await;
+    until("an alarm", async || is_stuck(node.http).await).await;
+}
+
+#[e2e]
 async fn a_mistake_in_a_hold_is_refused_with_its_cause() {
     let unit = Unit::start().await;
     let folder = tempfile::tempdir().unwrap();
@@ -112,42 +162,47 @@ async fn a_mistake_in_a_hold_is_refused_with_its_cause() {
 #[e2e]
 async fn holds_and_rules_go_on_while_the_disk_takes_no_write() {
     let folder = tempfile::tempdir().unwrap();
-    let (_holder, disk) = hold_disk(folder.path()).await;
+    let (namespace, disk) = hold_disk(folder.path()).await;
     let unit = Unit::start().await;
     unit.set(OPEN, 1);
     let config = format!("node.data_dir = '{}/data'\n{}", disk.display(), unit.device(SAFE));
     let home = tempfile::tempdir().unwrap();
-    let mut node = Node::start(home.path(), &config).await;
+    let node = Node::start(home.path(), &config).await;
     add(node.http, "fill", &holder(FILL)).await;
     let sql = r#"SELECT payload AS v FROM "hw/plc/level" WHERE changed(payload > 90)"#;
     add(node.http, "tell", &sender(sql, "level")).await;
     unit.runs(1).await;
     fill(&disk);
-    for (level, run) in [(95, 0), (10, 1)] {
-        unit.set(LEVEL, 50);
-        let is_stalled =
-            async || http::get(node.http, "/api/v1/stats").await.1["store"]["stalled"] == 1;
-        until("the node knows", is_stalled).await;
+    unit.set(LEVEL, 50);
+    let is_stalled =
+        async || http::get(node.http, "/api/v1/stats").await.1["store"]["stalled"] == 1;
+    until("the node knows", is_stalled).await;
+    let cycles = async |node: &Node| {
         let mut panel = Client::connect(node.mqtt, Options::v5("panel")).await;
         panel.subscribe("level", 0).await;
-        evaluates(node.http, "fill").await;
-        unit.set(LEVEL, level);
-        unit.runs(run).await;
-        if level == 95 {
-            while panel.next().await.payload != "95" {}
-            node.process.kill_9().await;
-            fill(&disk);
-            node = Node::start(home.path(), &config).await;
-            // The disk has missed the stop, so the node cannot know who has stopped the unit.
-            lists(node.http, PUMP, "in hand").await;
-            give_back(&node).await;
+        for (level, run) in [(95, 0), (10, 1)] {
+            unit.set(LEVEL, level);
+            unit.runs(run).await;
+            while panel.next().await.payload != level.to_string() {}
         }
-    }
+    };
+    cycles(&node).await;
+
+    node.process.kill_9().await;
+    remount(&namespace, folder.path(), "ro").await;
+    let node = Node::start(home.path(), &config).await;
+    let mut panel = Client::connect(node.mqtt, Options::v5("watcher")).await;
+    panel.subscribe("hw/plc/level", 0).await;
+    while panel.next().await.payload != "10" {}
+    cycles(&node).await;
+
+    remount(&namespace, folder.path(), "rw").await;
     std::fs::remove_file(disk.join("ballast")).unwrap();
-    unit.set(OPEN, 0);
-    unit.runs(0).await;
-    let is_writing =
-        async || http::get(node.http, "/api/v1/stats").await.1["store"]["stalled"] == 0;
-    until("the disk returns", is_writing).await;
-    assert_eq!(http::ask(node.http, "DELETE", "/api/v1/rules/tell", "").await.0 / 100, 2);
+    let sender = Client::connect(node.mqtt, Options::v5("sender")).await;
+    let is_stored = async || {
+        let outcome = sender.publish_with("kept", "1", 1, true, Properties::default()).await;
+        outcome.await.is_ok()
+    };
+    until("the disk returns", is_stored).await;
+    cycles(&node).await;
 }

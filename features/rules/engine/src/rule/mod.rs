@@ -3,6 +3,7 @@
 mod advance;
 mod timers;
 mod turn;
+mod watch;
 mod windows;
 
 use std::collections::BTreeMap;
@@ -66,6 +67,10 @@ pub(crate) struct Rule {
     pub trace: Trace,
     pub last_miss: Option<FeedEntry>,
     pub last_error: Option<String>,
+    /// The wired resource whose value the holder has last got as a message.
+    source_input: Option<String>,
+    /// The holder has not had good inputs since its start, or since one has failed.
+    awaits_inputs: bool,
     /// The topic of its last command.
     pub last_command: Option<String>,
     quiet_until_ms: u64,
@@ -115,6 +120,8 @@ impl Rule {
             trace: Trace::default(),
             last_miss: None,
             last_error: None,
+            source_input: None,
+            awaits_inputs: true,
             last_command: None,
             quiet_until_ms: 0,
         }
@@ -143,6 +150,8 @@ impl Rule {
         self.program = history.definition().and_then(Program::compile).map(Arc::new);
         (self.strikes, self.congestion, self.obstacle, self.outcomes) = Default::default();
         self.last_command = None;
+        self.source_input = None;
+        self.awaits_inputs = true;
         self.begin();
         let is_once = self.enabled && self.program.as_ref().is_ok_and(|one| one.definition().once);
         match &mut self.placement {

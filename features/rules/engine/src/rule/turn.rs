@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_actors::held::Pace;
-use outpost_actors::rules::{OUTCOME_CONTENT, ResultOrigin, content_type};
+use outpost_actors::rules::{ResultOrigin, content_type};
 use outpost_actors::shard::{FeedEntry, LocalPublish, is_of_each_node};
 use outpost_bridge::age;
 use outpost_model::node_time::Stamp;
@@ -16,6 +16,7 @@ use outpost_shadow::is_notification;
 use serde::Deserialize;
 use tracing::warn;
 
+use super::watch::WATCH_MS;
 use super::{BATCH_ENTRIES, Rule};
 use crate::action::{Output, Target};
 use crate::judge::{Fault, Judge, Judgement};
@@ -135,6 +136,7 @@ impl Rule {
             Turn { rule: self, program, round, is_live, cpu_us: 0, outputs: 0, output_bytes: 0 };
         let taken = entries.iter().take_while(|entry| turn.take(entry)).count();
         let is_done = taken == entries.len() && is_all && turn.advance_to_now();
+        turn.watch_inputs();
         if let Some(present) = held.filter(|_| is_done) {
             self.begin_holds(program, &present, round);
         }
@@ -154,8 +156,8 @@ impl Rule {
         // Entries that a turn does not reach are read again.
         self.batch =
             if taken < entries.len() { 2 * taken } else { 2 * self.batch }.clamp(1, BATCH_ENTRIES);
-        match self.strikes.paused_until_ms(now.mono_ms) {
-            Some(_) => Some(self.strikes.reads_at_ms(now.mono_ms)),
+        let next_ms = match self.strikes.paused_until_ms(now.mono_ms) {
+            Some(_) => return Some(self.strikes.reads_at_ms(now.mono_ms)),
             None if self.obstacle.is_some() => Some(now.mono_ms + RETRY_MS),
             None if self.has_stale_state() => Some(now.mono_ms),
             None if is_done => self.due_ms().map(|due_ms| {
@@ -165,7 +167,9 @@ impl Rule {
             // The feed reports its unsynced entries after their sync.
             None if entries.is_empty() && !is_all => Some(now.mono_ms + LOOK_EVERY_MS),
             None => Some(now.mono_ms),
-        }
+        };
+        let watch_ms = program.holds().next().map(|_| now.mono_ms + WATCH_MS);
+        next_ms.into_iter().chain(watch_ms).min()
     }
 
     fn begin_holds(&mut self, program: &Program, present: &held::Present, round: &mut Round<'_>) {
@@ -238,10 +242,6 @@ impl Turn<'_, '_> {
         if topic.is_none() && !is_end {
             return true;
         }
-        let is_outcome = content_type(&entry.message) == Some(OUTCOME_CONTENT);
-        if is_outcome && !self.program.reads_outcome(&entry.message.topic) {
-            return true;
-        }
         if self.rule.placement.is_some() && self.is_left_to_others(entry) {
             return true;
         }
@@ -268,6 +268,7 @@ impl Turn<'_, '_> {
             self.keep_aside(entry, cause);
             return true;
         }
+        self.note_source(&event);
         let mut judgement = self.round.judge.event(self.program, &mut self.rule.state, &event);
         for Output { message, .. } in &mut judgement.outputs {
             message.inherit_age(&entry.message);

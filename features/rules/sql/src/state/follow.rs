@@ -84,6 +84,13 @@ impl<'a> Run<'a, '_> {
         let event = self.scope.event;
         let memory = self.memories(key).entry(call.slot).or_default();
         let mut result = match held {
+            _ if matches!(call.function, Series::Debounce { .. })
+                && value != Value::Bool(true)
+                && event.is_stop() =>
+            {
+                Wait::end_with_value(memory, at, (0, now_ms));
+                false.into()
+            }
             Some(held) => call.function.advance_held(memory, value, held, at, (known_ms, now_ms)),
             None => call.function.advance(memory, value, at, now_ms),
         };

@@ -148,7 +148,7 @@ fn a_debounce_that_was_over_is_no_new_change_after_a_restart() {
     send_all(&mut rule, "0=true 6=true").for_each(drop);
     rule.plan.end_holds(&mut rule.state, Absence::Restart);
     send_all(&mut rule, "20=true 30=false 40=true").for_each(drop);
-    assert_eq!(rule.finish(), "5000 45000");
+    assert_eq!(rule.finish(), "5000 Filtered 45000");
 }
 
 #[test]

@@ -33,12 +33,14 @@ pub struct Site {
 }
 
 impl Host for Site {
-    fn wired(&mut self, input: &str) -> Reading {
-        match input {
+    fn wired(&mut self, input: &str) -> (Reading, Option<String>) {
+        let reading = match input {
             "tank/level" => Reading { value: 42.into(), ..Reading::default() },
             "valve/open" => Reading { value: true.into(), ..Reading::default() },
+            "valve/position" => Reading { value: 0.into(), ..Reading::default() },
             _ => Reading { value: 7.into(), quality: Quality::Stale, ..Reading::default() },
-        }
+        };
+        (reading, (input == "valve/position").then(|| "closed".to_owned()))
     }
 
     fn handle_blind_decision(&mut self) {

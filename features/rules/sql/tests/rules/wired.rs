@@ -188,6 +188,23 @@ fn poll(record: &str) -> Event<'_> {
 }
 
 #[test]
+fn the_stop_of_a_node_ends_no_episode_and_the_failure_of_a_device_does() {
+    for (gap, again) in [(r#","stopped":true"#, "Filtered"), ("", "30000")] {
+        let held = "debounce(values.bar < 1, 5)";
+        let sql = format!("SELECT VALUE timestamp FROM '{POLLS}' WHERE {held} AND changed({held})");
+        let mut rule = Running::within(ROOMY, compile(Dialect::Emqx, &sql));
+        let polls = [(0, "0", 0), (5, "0", 5), (6, "null", 0), (20, "0", 0), (30, "0", 10)];
+        let outcomes = polls.map(|(second, bar, online_s)| {
+            let gap = if bar == "null" { gap } else { "" };
+            let record = format!(r#"{{"values":{{"bar":{bar}}},"online_ms":{online_s}e3{gap}}}"#);
+            let event = Event { topic: POLLS, wall_ms: second * 1_000, ..message(&record) };
+            rule.step(&Event { wired: Some(Wired::Record), ..event })
+        });
+        assert_eq!(outcomes, ["Filtered", "5000", "Filtered", "Filtered", again]);
+    }
+}
+
+#[test]
 fn a_decision_is_blind_if_it_rests_on_a_failed_value() {
     table(
         r#"CASE WHEN values.t > 60 THEN 0 ELSE 1 END => 1 blind
@@ -201,6 +218,9 @@ fn a_decision_is_blind_if_it_rests_on_a_failed_value() {
            changed(values.t > 60) => false blind
            [values.t, values.u] => [null,22]
            wired('tank/level') + 1 => 43
+           wired('valve/position') = 'closed' AND wired('valve/position') = 0 => true
+           'open' <> wired('valve/position') AND wired('valve/position') IN ('a', 'closed') => true
+           CASE wired('valve/position') WHEN 'open' THEN 1 WHEN 'closed' THEN 2 END => 2
            wired('valve/open') = 1 AND wired('valve/open') => true
            CASE WHEN wired('probe/t') != 7 THEN 0 ELSE 1 END => 1 blind
            CASE WHEN wired('probe/t') NOT IN (1, 2) THEN 0 ELSE 1 END => 1 blind
