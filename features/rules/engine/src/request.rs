@@ -166,7 +166,10 @@ impl Wish {
     /// A stalled store gets one commit at a time, because the deletions of a backlog may give it room.
     fn read_in_any_state(&self, shard: &mut Shard, is_disk_behind: bool) -> Reading {
         let stored = (!is_disk_behind).then(|| self.read(shard));
-        let is_idle = |reading: &Reading| matches!(reading, Reading::Entries { entries, .. } if entries.is_empty());
+        let is_idle = |reading: &Reading| match reading {
+            Reading::Entries { entries, .. } => entries.is_empty(),
+            _ => false,
+        };
         let passes_slow_disk = is_disk_behind && self.in_stall == InStall::NeedsNoDisk;
         if !shard.is_stalled() && !passes_slow_disk {
             return stored.unwrap_or(Reading::Congested);

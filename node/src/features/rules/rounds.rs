@@ -122,11 +122,12 @@ impl RuleFeature {
             running.engine.request(clock::now().mono_ms)
         });
         let request = request.await;
-        let read =
-            |shard: &mut Shard, now| (request.read(shard, now), shard.dead_letter_room_bytes());
-        let (input, room_bytes) = self.0.data_thread.with(read).await?;
+        let read = |shard: &mut Shard, now| {
+            (request.read(shard, now), shard.dead_letter_room_bytes(), shard.is_stalled())
+        };
+        let (input, room_bytes, is_stalled) = self.0.data_thread.with(read).await?;
         // After the request, so that the deletions do not cost the rules their turns.
-        if !is_behind {
+        if !is_behind && !is_stalled {
             self.trim_aside(room_bytes).await?;
         }
         let commit = if input.has_turns() {
@@ -141,7 +142,7 @@ impl RuleFeature {
         let is_behind = sources.unwritten.is_some();
         let next_ms = self.briefly(move |running| {
             running.engine.handle_receipt(receipt, clock::now().mono_ms);
-            if !is_behind && running.engine.poll_aside_excess() {
+            if !is_behind && !is_stalled && running.engine.poll_aside_excess() {
                 Some(0)
             } else {
                 running.engine.next_round_ms()
