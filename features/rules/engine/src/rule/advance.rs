@@ -72,7 +72,7 @@ impl Turn<'_, '_> {
             if !self.close_windows(due_ms) || self.is_over() {
                 return false;
             }
-            let row = self.rule.timers.fire(index, topic, at_ms);
+            let row = self.rule.timers.fire(index, topic, at_ms, self.round.time.observed);
             let is_time_uncertain = date.is_uncertain();
             let mark = if is_time_uncertain { r#","time_uncertain":true"# } else { "" };
             let payload = format!(r#"{{"timestamp":{at_ms}{mark}}}"#);

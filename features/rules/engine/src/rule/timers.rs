@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use outpost_model::Date;
+use outpost_model::node_time::{Observed, whole_ms};
 use outpost_rule_sql::Step;
 
 /// The start of the keys of the last ticks, among the rows of the rule's state. The topic of the timer follows.
@@ -20,8 +21,8 @@ pub(super) struct Timers {
     running: Vec<Timer>,
     /// The last tick of each topic.
     fired_ms: BTreeMap<String, u64>,
-    /// The same from the store, until the timers begin.
-    restored_ms: BTreeMap<String, u64>,
+    /// The same from the store with its observed time, until the timers begin.
+    restored: BTreeMap<String, (u64, Option<Observed>)>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -48,8 +49,9 @@ impl Timers {
     /// `false`: the row is no tick.
     pub fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
         let topic = key.strip_prefix(ROWS).and_then(|topic| str::from_utf8(topic).ok());
-        let Some((topic, bytes)) = topic.zip(value.first_chunk()) else { return false };
-        self.restored_ms.insert(topic.to_owned(), u64::from_be_bytes(*bytes));
+        let mut numbers = value.as_chunks().0.iter().map(|bytes| u64::from_be_bytes(*bytes));
+        let Some((topic, tick_ms)) = topic.zip(numbers.next()) else { return false };
+        self.restored.insert(topic.to_owned(), (tick_ms, numbers.next().map(Observed::from_ms)));
         true
     }
 
@@ -57,17 +59,20 @@ impl Timers {
         self.running.clear();
     }
 
-    /// Starts the timers unless they run. `started_ms` is the start of this process.
-    pub fn begin(&mut self, timers: &[(Box<str>, u64)], date: Date, started_ms: u64) {
+    /// Starts the timers unless they run.
+    pub fn begin(&mut self, timers: &[(Box<str>, u64)], date: Date, observed: Observed) {
         if !self.running.is_empty() {
             return;
         }
         let now_ms = date.unix_ms();
         for (topic, period_ms) in timers {
             // A certain date shows that a clock was far ahead, and the tick may truly be long ago.
-            let counts = |ms: &u64| date.is_uncertain() || *ms < now_ms + period_ms / 2;
-            if let Some(stored_ms) = self.restored_ms.remove(&**topic).filter(counts) {
-                self.fired_ms.insert(topic.to_string(), stored_ms.min(started_ms));
+            let counts = |(ms, _): &(u64, _)| date.is_uncertain() || *ms < now_ms + period_ms / 2;
+            if let Some((stored_ms, then)) = self.restored.remove(&**topic).filter(counts) {
+                // Whatever the date says, the tick is at least as old as the time observed since.
+                let age_ms = then.map_or(0, |then| whole_ms(observed - then));
+                let fired_ms = stored_ms.min(now_ms.saturating_sub(age_ms));
+                self.fired_ms.insert(topic.to_string(), fired_ms);
             }
             let next_ms = (now_ms / period_ms + 1) * period_ms;
             self.running.push(Timer {
@@ -109,12 +114,19 @@ impl Timers {
     }
 
     /// Notes a tick of [`Timers::poll`]. Returns the key and the value of its row, if it needs one.
-    pub fn fire(&mut self, index: usize, topic: &str, tick_ms: u64) -> Option<(Vec<u8>, Vec<u8>)> {
+    pub fn fire(
+        &mut self,
+        index: usize,
+        topic: &str,
+        tick_ms: u64,
+        observed: Observed,
+    ) -> Option<(Vec<u8>, Vec<u8>)> {
         let timer = self.running.get_mut(index)?;
         timer.next_ms = tick_ms + timer.period_ms;
         timer.rest_ms = timer.period_ms / 2;
         self.fired_ms.insert(topic.to_owned(), tick_ms);
-        let row = || ([ROWS, topic.as_bytes()].concat(), tick_ms.to_be_bytes().to_vec());
+        let value = || [tick_ms, observed.ms()].map(u64::to_be_bytes).concat();
+        let row = || ([ROWS, topic.as_bytes()].concat(), value());
         (timer.period_ms >= STORED_PERIOD_MS_MIN).then(row)
     }
 }
@@ -179,6 +191,17 @@ mod tests {
     }
 
     #[test]
+    fn a_boot_with_an_earlier_clock_skips_no_tick_if_the_last_one_is_known_to_be_old() {
+        let mut before = Node::start(MIDNIGHT_H - 1, false, Vec::new());
+        before.wait(2);
+        let mut timers = Timers::default();
+        before.rows.iter().for_each(|(key, value)| assert!(timers.restore(key, value)));
+        let date = Date::new((MIDNIGHT_H - 49) * HOUR_MS, true);
+        timers.begin(&[(DAILY.into(), 24 * HOUR_MS)], date, Observed::from_ms(20 * HOUR_MS));
+        assert!(timers.poll(0, DAILY, (MIDNIGHT_H - 48) * HOUR_MS).is_some());
+    }
+
+    #[test]
     fn a_stored_tick_in_the_far_future_does_not_silence_the_timer() {
         let mut before = Node::start(MIDNIGHT_H + 24 * 365 - 1, false, Vec::new());
         before.wait(2);
@@ -204,7 +227,7 @@ mod tests {
             timers.begin(
                 &[(DAILY.into(), 24 * HOUR_MS)],
                 Date::new(date_ms, is_uncertain),
-                date_ms,
+                Observed::default(),
             );
             Self { timers, date_ms, started_ms: date_ms, is_uncertain, ticks: Vec::new(), rows }
         }
@@ -228,7 +251,7 @@ mod tests {
         fn look(&mut self) {
             if let Some(Tick { at_ms, due_ms }) = self.timers.poll(0, DAILY, self.date_ms) {
                 assert_eq!(due_ms, self.date_ms, "a tick is new when it fires");
-                self.rows.extend(self.timers.fire(0, DAILY, at_ms));
+                self.rows.extend(self.timers.fire(0, DAILY, at_ms, Observed::default()));
                 self.ticks.push(at_ms / HOUR_MS);
             }
         }

@@ -124,7 +124,7 @@ impl Rule {
         if self.follows().is_none() {
             let date =
                 Date::new(offset.unix_ms_of(round.time.stamp), round.time.date.is_uncertain());
-            self.timers.begin(&program.timers, date, offset.unix_ms_of(round.started));
+            self.timers.begin(&program.timers, date, round.time.observed);
         } else if self.has_stale_state() {
             self.state = State::new(round.judge.settings.state);
             round.commit.cleared.push(rows::state(self.state_id, &[]));
