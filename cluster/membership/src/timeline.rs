@@ -210,7 +210,7 @@ impl Timeline {
         let at_boot = &spans[0];
         let is_first = spans.iter().all(|span| span.has_clock_of(at_boot));
         let is_forward = new.shown_boot_ms() > at_boot.shown_boot_ms();
-        (is_first && is_forward) || spans.iter().any(|span| span.has_clock_of(new))
+        (is_first && is_forward) || is_return(&spans, new)
     }
 
     /// Whether a node's own clock is set back to a time that it has not kept in this boot. One of the two times is wrong, and
@@ -219,7 +219,8 @@ impl Timeline {
         let spans: Vec<_> = self.places_of_boot().into_iter().map(|at| self.spans[at]).collect();
         self.present().is_known()
             && new.shown_boot_ms() < self.present().shown_boot_ms()
-            && spans.iter().all(|span| span.basis <= Basis::Own && !span.has_clock_of(new))
+            && spans.iter().all(|span| span.basis <= Basis::Own)
+            && !is_return(&spans, new)
     }
 
     /// Gives the weaker spans of this boot the time of a new span.
@@ -333,6 +334,14 @@ impl Span {
     fn agrees_with(&self, other: &Self) -> bool {
         self.boot_ms().abs_diff(other.boot_ms()) <= AGREE_MS
     }
+}
+
+/// Whether a clock is set to a time that it has kept in these spans of one boot. A time that was found wrong does not count, except
+/// the one at the boot, because only a guess has overruled that one.
+fn is_return(spans: &[Span], new: &Span) -> bool {
+    let counts =
+        |span: &&Span| span.error_ms.unsigned_abs() <= AGREE_MS || span.has_clock_of(&spans[0]);
+    spans.iter().filter(counts).any(|span| span.has_clock_of(new))
 }
 
 fn signed(ms: u64) -> i64 {

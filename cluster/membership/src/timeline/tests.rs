@@ -200,6 +200,8 @@ fn a_lone_node_takes_the_first_setting_forward_and_a_return_for_corrections() {
     assert_eq!(errors_h(&[0, -9, 0]), [0; 4]);
     assert_eq!(errors_h(&[-9]), [] as [i64; 0], "a setting back leaves both times uncertain");
     assert_eq!(errors_h(&[-9, 0]), [0; 3]);
+    assert_eq!(errors_h(&[0, -9, 0, -9]), [] as [i64; 0], "a time that was wrong stays in doubt");
+    assert_eq!(errors_h(&[0, -9, 0, -9, 0]), [0; 6]);
 }
 
 struct Reading {
