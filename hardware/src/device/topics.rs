@@ -43,6 +43,8 @@ pub(super) struct Slot {
     pub reading: Reading,
     /// The time of the last good reading, by the monotonic clock.
     pub read_ms: u64,
+    /// The value was too old at its heartbeat, as after a freeze. The next reading is published instead.
+    owes_heartbeat: bool,
     /// The last published value, from which the dead-band counts.
     reported: Option<Value>,
     /// The value of `reading`, while the dead-band keeps it from being published.
@@ -74,6 +76,7 @@ impl Topics {
                 resource,
                 traits,
                 read_ms: 0,
+                owes_heartbeat: false,
                 reading: Reading { unit, quality: Quality::Stale, ..Reading::default() },
                 reported: None,
                 held_back: None,
@@ -255,7 +258,7 @@ impl Device {
                 }
                 continue;
             }
-            let is_news = slot.is_news(&value);
+            let is_news = std::mem::take(&mut slot.owes_heartbeat) || slot.is_news(&value);
             let unit = slot.reading.unit.take();
             slot.reading = Reading {
                 value: value.to_json(),
@@ -401,7 +404,12 @@ impl Device {
         }
         for index in 0..inner.topics.slots.len() {
             let slot = &inner.topics.slots[index];
-            if let Some(value) = slot.current().cloned().filter(|_| slot.has_heartbeat()) {
+            let Some(value) = slot.current().cloned().filter(|_| slot.has_heartbeat()) else {
+                continue;
+            };
+            if self.is_late(inner, slot) {
+                inner.topics.slots[index].owes_heartbeat = true;
+            } else {
                 self.report(inner, index, value);
             }
         }

@@ -207,19 +207,26 @@ impl Device {
         self.inner.lock().topics.writable(resource).map(drop)
     }
 
-    fn reading_now(&self, inner: &Inner, slot: &Slot) -> Reading {
+    /// Whether a polled resource has had no reading for three intervals.
+    pub(super) fn is_late(&self, inner: &Inner, slot: &Slot) -> bool {
         // A driver that is not a protocol reports a silent sensor by itself, so its last call counts.
         let is_protocol = matches!(self.spec.open, Open::Protocol(_));
         let read_ms = if is_protocol { slot.read_ms } else { inner.answered_ms };
         let interval_ms = slot.traits.interval_ms;
         let limit_ms = interval_ms.max(self.config.timeout_ms).saturating_mul(STALE_INTERVALS);
-        let is_late = interval_ms > 0 && self.context.now_ms() > read_ms.saturating_add(limit_ms);
+        interval_ms > 0 && self.context.now_ms() > read_ms.saturating_add(limit_ms)
+    }
+
+    fn reading_now(&self, inner: &Inner, slot: &Slot) -> Reading {
+        let is_late = self.is_late(inner, slot);
+        let is_polled_unit =
+            matches!(self.spec.open, Open::Protocol(_)) && slot.traits.interval_ms > 0;
         let reading = slot.reading.clone();
         if is_late && reading.quality == Quality::Good {
             return Reading { quality: Quality::Stale, cause: Some(LATE.to_owned()), ..reading };
         }
         // A few lost frames in a row take a unit offline for a moment.
-        if is_protocol && interval_ms > 0 && !is_late && reading.cause.as_deref() == Some(OFFLINE) {
+        if is_polled_unit && !is_late && reading.cause.as_deref() == Some(OFFLINE) {
             return Reading { quality: Quality::Good, cause: None, ..reading };
         }
         reading

@@ -71,6 +71,25 @@ async fn only_a_safe_command_follows_from_a_failed_value() {
 }
 
 #[e2e]
+async fn no_heartbeat_repeats_a_value_from_before_a_freeze() {
+    let unit = Unit::start().await;
+    unit.set(LEVEL, 40);
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start(folder.path(), &unit.device("heartbeat_s = 3\ntimeout_ms = 500")).await;
+    let mut panel = Client::connect(node.mqtt, Options::v5("panel")).await;
+    panel.subscribe("hw/plc/level", 0).await;
+    // The second message is a heartbeat, so the next one falls into the freeze.
+    panel.next().await;
+    panel.next().await;
+    node.process.freeze().await;
+    unit.set(LEVEL, 80);
+    tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+    panel.waiting();
+    node.process.signal("-CONT");
+    assert_eq!(panel.next().await.payload, "80");
+}
+
+#[e2e]
 async fn the_shadow_of_a_wired_device_is_live_for_a_rule() {
     let unit = Unit::start().await;
     unit.set(OPEN, 1);
