@@ -13,6 +13,8 @@ pub(super) struct Way {
     /// The last places, and the time since which the session is there.
     present: (Nodes, Micros),
     earlier: Vec<(Nodes, Span)>,
+    /// The nodes to which parts of the session may have been on their way, and when.
+    arrivals: Vec<(Nodes, Span)>,
     troubles: Vec<(Excuse, Span)>,
 }
 
@@ -57,6 +59,11 @@ impl Way {
         self.earlier.iter().filter(|it| it.1.meets(during)).fold(present, |all, it| all | it.0)
     }
 
+    /// Whether a part of the session may have come to `node` from another node in this time.
+    pub fn comes_to(&self, node: Nodes, during: Span) -> bool {
+        self.arrivals.iter().any(|it| it.0 & node != 0 && it.1.meets(during))
+    }
+
     /// The line that suspends once, order and session present at some moment of this time.
     pub fn trouble(&self, during: Span) -> Option<Excuse> {
         self.troubles.iter().find(|it| it.1.meets(during)).map(|it| it.0)
@@ -79,6 +86,7 @@ impl Way {
         }
         let (left, since) = std::mem::replace(&mut self.present, (to, during.from));
         self.earlier.push((left, span(since, over)));
+        self.arrivals.push((to, span(during.from, over)));
         over
     }
 
@@ -116,8 +124,9 @@ impl Way {
             return;
         }
         self.hand_over(case, origins, loss);
-        self.earlier
-            .push((if disks & members == 0 { disks } else { members }, span(loss.began, until)));
+        let keepers = (if disks & members == 0 { disks } else { members }, span(loss.began, until));
+        self.earlier.push(keepers);
+        self.arrivals.push(keepers);
         let later =
             &client.connections[client.connections.partition_point(|it| it.asked < loss.began)..];
         let early = &later[..later.partition_point(|it| it.asked <= until).max(1).min(later.len())];

@@ -293,7 +293,10 @@ impl<'a> Delivery<'a> {
         let backup = Case::backup_of(loss);
         if places & node != 0 {
             let stored = if message.origins == node { message.answered } else { passed_on };
-            return !(stored < backup && self.way.places(self.life(backup)) == node);
+            // The session may bring the message to the disk later, unless the backup has the whole session.
+            let may_come_later = self.way.places(span(backup, backup)) != node
+                && self.way.comes_to(node, span(backup, loss.began.saturating_sub(1)));
+            return stored >= backup || may_come_later;
         }
         passed_on > loss.began && (message.origins != node || message.answered >= backup)
     }

@@ -99,6 +99,31 @@ fn neither_the_backup_nor_a_later_message_is_exposed_for_a_sleeper() {
 }
 
 #[test]
+fn a_message_that_a_session_has_brought_along_is_exposed_only_if_it_came_after_the_backup() {
+    for (moved, wrong, exposed) in [(103, 2, 0), (113, 0, 2)] {
+        let mut run = Run::new();
+        run.flow(A, C, 2);
+        run.record.streams[0].sent.truncate(1);
+        let first = run.record.streams[0].sent[0];
+        run.record.streams[0].sent.push(first);
+        run.moves(SUBSCRIBER, B, moved);
+        run.moves(SUBSCRIBER, B, 130);
+        let connections = &mut run.record.clients[SUBSCRIBER].connections;
+        connections[0].ended = Some(s(90));
+        connections[1].ended = Some(s(moved));
+        run.fault(Fault::Restore { node: B }, 115, 116);
+        let episode = &mut run.timeline.episodes[0];
+        episode.lost_data = true;
+        episode.backup = Some(Backup { at: s(110), of: B, is_silent: false });
+        run.expect(
+            Check::Delivery,
+            wrong,
+            &[(Excuse::Exposed, exposed)][usize::from(exposed == 0)..],
+        );
+    }
+}
+
+#[test]
 fn a_silent_rollback_may_lose_qos_2_only_for_a_resumed_session() {
     let mut run = restored(true);
     run.expect(Check::Delivery, 0, &[(Excuse::Rollback, 2), (Excuse::Exposed, 1)]);
