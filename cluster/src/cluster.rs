@@ -39,6 +39,7 @@ use crate::paths::Paths;
 use crate::peer_up::PeerLocks;
 use crate::quic_tasks::QuicTasks;
 use crate::renewal;
+use crate::side;
 use crate::sink::{CLOSED_NOT_A_NODE, CLOSED_SHUTDOWN, PeerSink};
 use crate::stats::{ClusterCounters, ClusterStatus, LANES, RelayStatus, bump};
 use crate::status::status;
@@ -124,6 +125,7 @@ pub(crate) struct Context {
     pub(crate) mesh: MeshDriver,
     pub(crate) peer_locks: PeerLocks,
     pub(crate) renewal: renewal::State,
+    pub(crate) sides: side::Receiver,
     pub(crate) counters: ClusterCounters,
     pub(crate) diallers: Diallers,
     /// Ends all tasks.
@@ -188,6 +190,7 @@ impl Cluster {
             ),
             peer_locks: PeerLocks::default(),
             renewal: renewal::State::default(),
+            sides: side::Receiver::default(),
             counters: ClusterCounters::default(),
             diallers: Diallers::default(),
             is_stopped: watch::Sender::new(false),
@@ -400,6 +403,7 @@ pub(crate) async fn serve(context: Arc<Context>, connection: quinn::Connection) 
             }
         }
         (Some(renewal::ALPN), _) => renewal::serve(&context, connection).await,
+        (Some(side::ALPN), _) => side::serve(&context, connection).await,
         (Some(tls::ALPN_JOIN), Some(join_server)) => {
             join::serve(&context, join_server, connection).await
         }

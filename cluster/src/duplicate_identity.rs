@@ -152,7 +152,7 @@ pub(crate) async fn admits(context: &Context, peer: &PeerInfo, connection: &Conn
     false
 }
 
-async fn answers(context: &Context, link: &LinkHandle) -> bool {
+pub(crate) async fn answers(context: &Context, link: &LinkHandle) -> bool {
     let connection = &link.shared().connection;
     let received = || connection.stats().udp_rx.datagrams;
     let began = Instant::now();

@@ -434,17 +434,25 @@ pub(crate) async fn visit(
     dialer: &Dialer,
     tls: rustls::ClientConfig,
 ) -> Result<(Endpoint, Connection, Option<Tunnel>), JoinError> {
+    visit_from(None, at, addr, tls_port, dialer, tls).await
+}
+
+/// Like [`visit`], from the UDP port of a running node.
+pub(crate) async fn visit_from(
+    port: Option<Endpoint>,
+    at: &str,
+    addr: SocketAddr,
+    tls_port: Option<u16>,
+    dialer: &Dialer,
+    tls: rustls::ClientConfig,
+) -> Result<(Endpoint, Connection, Option<Tunnel>), JoinError> {
     let unreachable = |why: String| JoinError::Unreachable { at: at.to_owned(), why };
     let silent = || unreachable("no answer".to_owned());
     let way = Proxied::to(dialer, at, tls_port);
     let mut tcp_addr = addr;
     if way.is_none() {
-        let any: SocketAddr = if addr.is_ipv4() {
-            (Ipv4Addr::UNSPECIFIED, 0).into()
-        } else {
-            (Ipv6Addr::UNSPECIFIED, 0).into()
-        };
-        let endpoint = Endpoint::client(any).map_err(|e| unreachable(e.to_string()))?;
+        let endpoint = port.map_or_else(|| Endpoint::client(any_port_for(addr)), Ok);
+        let endpoint = endpoint.map_err(|e| unreachable(e.to_string()))?;
         if let Ok(answer) = timeout(UDP_WAIT, handshake(at, &endpoint, addr, tls.clone())).await {
             return Ok((endpoint, answer?, None));
         }
@@ -457,6 +465,15 @@ pub(crate) async fn visit(
     })?;
     let answer = timeout(EXCHANGE_MAX, handshake(at, &tunnel.endpoint, tunnel.remote, tls)).await;
     Ok((tunnel.endpoint.clone(), answer.map_err(|_| silent())??, Some(tunnel)))
+}
+
+/// The local address from which `addr` is reached.
+pub(crate) fn any_port_for(addr: SocketAddr) -> SocketAddr {
+    if addr.is_ipv4() {
+        (Ipv4Addr::UNSPECIFIED, 0).into()
+    } else {
+        (Ipv6Addr::UNSPECIFIED, 0).into()
+    }
 }
 
 async fn handshake(

@@ -27,6 +27,7 @@ mod queue;
 mod quic_tasks;
 pub mod renewal;
 pub mod repeated_join;
+pub mod side;
 mod sink;
 mod stale_links;
 pub mod stats;

@@ -213,6 +213,7 @@ fn server_config(
         config.alpn_protocols.push(ALPN_JOIN.to_vec());
     }
     config.alpn_protocols.push(crate::renewal::ALPN.to_vec());
+    config.alpn_protocols.push(crate::side::ALPN.to_vec());
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;

@@ -20,7 +20,7 @@ use quinn::{
 use tokio::sync::broadcast;
 
 /// The shortest packet that gets a stateless reset. Its first byte marks a short header.
-const PROBE: [u8; 22] = [0x40; 22];
+pub(crate) const PROBE: [u8; 22] = [0x40; 22];
 /// Unread probes and answers. The oldest are overwritten, and their senders repeat them.
 const UNREAD_MAX: usize = 256;
 /// After a restart, the packets of many sites need their resets at once.

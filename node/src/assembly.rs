@@ -145,6 +145,7 @@ impl Node {
         let listeners = Listeners::open(&config, &clock, &outages, builder.gateways());
         crate::system::allocator::fit_to(config.limits.memory_budget());
         let problems = Problems::default();
+        features::fetch_into_empty_disk(&config, &clock).await;
         let store = open_store(&config).await?;
         let own = own_row(&config, &store);
         let (registry, devices) = open_registry(&config, &store, own.as_ref().map(site)).await?;

@@ -232,6 +232,11 @@ pub trait Feature: Send + Sync + 'static {
         Box::pin(ready(Ok(())))
     }
 
+    /// The reason why an absent member should not be forgotten yet. The operator can overrule it.
+    fn keeps_member<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Option<String>> {
+        Box::pin(ready(None))
+    }
+
     /// The receiver of its frames from other nodes.
     fn link_part(&self) -> Option<Arc<dyn LinkPart>> {
         None

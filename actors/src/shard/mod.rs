@@ -67,7 +67,7 @@ pub use cluster::peers::barriers::PEER_BARRIERS_MAX;
 pub use cluster::peers::cluster_state::STATE_BYTES_MAX;
 pub use cluster::peers::custody::{CustodyStats, FORMER_IDS_MAX, HELD_MS_MAX, SHARE_WAIT_MS};
 pub use cluster::peers::identity::{
-    DRILL, EARLIER_IDS_MAX, LAST_RESTORE_KEY, LIVES_MAX, RESTORED_KEY,
+    DRILL, EARLIER_IDS_MAX, LAST_RESTORE_KEY, LIVES_MAX, RESTORED_KEY, restore_marks,
 };
 pub use cluster::peers::leaves::{
     FORMER_SHARE_MS_MAX, LEAF_COPIES_MAX, LEAF_FILTERS_MAX, LeafSpec, LeafStats, LeafTotals,

@@ -33,6 +33,8 @@ struct Disk {
     waiting: Waiting,
     /// The date at which a member has found that the disk is lost.
     lost_ms: Option<u64>,
+    /// The member has started from the copy of this disk.
+    is_fetched: bool,
 }
 
 /// By `NAME/STORE`, so that a replaced member does not overwrite the count of its former disk.
@@ -63,16 +65,18 @@ impl Disks {
     }
 
     /// Brings the row of this member up to date, and marks the disks that are lost: its own former ones, and those of forgotten members.
+    /// `fetched` is the store from whose copy this member has started.
     pub fn review(
         &self,
         (me, store_id): (&str, u64),
+        fetched: Option<u64>,
         waiting: Waiting,
         gone: impl Fn(&str) -> Option<Gone>,
         wall_ms: u64,
     ) -> Vec<Change> {
         let own_store = format!("{store_id:016x}");
         let own_key = format!("{me}/{own_store}");
-        let own = Disk { waiting, lost_ms: None };
+        let own = Disk { waiting, ..Disk::default() };
         let news = (self.0.get(&own_key) != Some(&own)).then(|| put(DISK_ROWS, &own_key, &own));
         let review = |(key, disk): (&String, &Disk)| {
             let (name, store) = key.split_once('/')?;
@@ -85,7 +89,8 @@ impl Disks {
                 (None, None) => None,
                 (None, Some(Gone::Left)) => Some(removal()),
                 (None, Some(Gone::Forgotten)) => {
-                    Some(put(DISK_ROWS, key, &Disk { lost_ms: Some(wall_ms), ..*disk }))
+                    let is_fetched = fetched.is_some_and(|id| store == format!("{id:016x}"));
+                    Some(put(DISK_ROWS, key, &Disk { lost_ms: Some(wall_ms), is_fetched, ..*disk }))
                 }
             }
         };
@@ -98,18 +103,24 @@ impl Disks {
         disks.max_by_key(|disk| disk.lost_ms.unwrap_or(u64::MAX)).map(|disk| disk.waiting)
     }
 
-    /// A warning for each disk that was lost with messages, for a day.
+    /// For a day: a warning for each disk that was lost with messages, and a notice for each start from a copy.
     pub fn losses(&self, wall_ms: u64) -> Vec<ListedProblem> {
         let describe = |(name, disk): (&str, &Disk)| {
             let lost_ms = disk.lost_ms.filter(|ms| ms.abs_diff(wall_ms) < LISTED_MS)?;
             let part = format!("lost disk of {name}");
-            let cause = format!("at its last count, it held {}", disk.waiting);
-            let remedy =
-                "unless a restored backup had these messages, their senders must send them again";
-            let warning = problem(Level::Warning, "peers", part, cause, remedy);
-            Some(ListedProblem { since_wall_ms: Some(lost_ms), past: true, ..warning })
+            let found = if disk.is_fetched {
+                let cause = "the member has started from its copy; messages from the last seconds \
+                             before the loss may be missing, or may have arrived twice";
+                problem(Level::Notice, "peers", part, cause, "check the messages of that moment")
+            } else {
+                let cause = format!("at its last count, it held {}", disk.waiting);
+                let remedy = "unless a restored backup had these messages, their senders must send them again";
+                problem(Level::Warning, "peers", part, cause, remedy)
+            };
+            Some(ListedProblem { since_wall_ms: Some(lost_ms), past: true, ..found })
         };
-        self.all().filter(|(_, disk)| disk.waiting.messages() > 0).filter_map(describe).collect()
+        let is_listed = |(_, disk): &(&str, &Disk)| disk.is_fetched || disk.waiting.messages() > 0;
+        self.all().filter(is_listed).filter_map(describe).collect()
     }
 
     fn all(&self) -> impl Iterator<Item = (&str, &Disk)> {
@@ -121,6 +132,9 @@ impl Disks {
 mod tests {
     use super::*;
 
+    /// The store from whose copy each member of these tests has started.
+    const FETCHED: u64 = 7;
+
     fn waiting(sessions: u64) -> Waiting {
         Waiting { sessions, ..Waiting::default() }
     }
@@ -128,7 +142,7 @@ mod tests {
     impl Disks {
         /// Returns the number of changes.
         fn run(&mut self, me: (&str, u64), count: u64, gone: Option<Gone>, wall_ms: u64) -> usize {
-            let changes = self.review(me, waiting(count), |_| gone, wall_ms);
+            let changes = self.review(me, Some(FETCHED), waiting(count), |_| gone, wall_ms);
             for (key, value) in &changes {
                 let key = key[DISK_ROWS.len()..].to_owned();
                 match value {
@@ -165,6 +179,15 @@ mod tests {
             disks.run(me, 0, gone, KEPT_MS + 6);
             assert_eq!(disks.0.len(), 1);
         }
+    }
+
+    #[test]
+    fn a_start_from_the_copy_is_a_notice_also_without_messages() {
+        let mut disks = Disks::default();
+        disks.run(("b", FETCHED), 0, None, 0);
+        disks.run(("b", 2), 0, None, 5);
+        let [loss] = &disks.losses(6)[..] else { panic!("one disk is lost") };
+        assert_eq!((&*loss.part, loss.level), ("lost disk of b", Level::Notice));
     }
 
     #[test]

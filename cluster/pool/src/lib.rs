@@ -3,12 +3,15 @@
 //! ```text
 //!  configuration ─▶ Offer ─▶ pool/NAME ───────▶ Pool ──▶ sinks to forward to, differences
 //!  queues ────────▶ Count ─▶ disk/NAME/STORE ─▶ Disks ─▶ what a lost disk held
+//!  store ─────────▶ Keeper ▶ copy/NAME ───────▶ Copies ▶ the holder of each copy
 //! ```
 //! The *pool* is the members with `cluster.advertise`. They act as one node, so that any of them can take a client.
 
+mod copies;
 mod disks;
 mod offers;
 
+pub use copies::{Copies, Fate, Keeper, Place};
 pub use disks::{Count, DISK_ROWS, Disks};
 pub use offers::{OFFER_ROWS, Offer, OfferedSink, Pool, SharedSink, WATCHES};
 

@@ -13,9 +13,17 @@ routes! {
         errors: [404],
     }
     /// Makes all nodes forget a node that is permanently gone.
+    /// The request is refused while a copy of the node's store may have waiting messages.
     ForgetMember = DELETE "/api/v1/cluster/member" for Admin, loopback {
         query: ForgetQuery,
         answer: Forgotten,
+        errors: [404],
+    }
+    /// Deletes the copies of the earlier disks of a member, with their messages.
+    /// The copy of its present disk stays.
+    DiscardCopies = DELETE "/api/v1/cluster/copies" for Admin, loopback {
+        query: DiscardQuery,
+        answer: DiscardedCopies,
         errors: [404],
     }
     /// Revokes all certificates of a node.
@@ -31,6 +39,13 @@ routes! {
 
 queries! {
     pub struct ForgetQuery {
+        pub node: String,
+        /// Give up the messages in the copy of the node's store.
+        #[serde(default)]
+        pub discard: bool,
+    }
+
+    pub struct DiscardQuery {
         pub node: String,
     }
 
@@ -219,6 +234,12 @@ answers! {
         pub replaced: bool,
         /// The revocation list as PEM.
         pub crl: String,
+    }
+
+    pub struct DiscardedCopies {
+        pub copies: u64,
+        /// The members that have not answered. They keep their copies.
+        pub unanswered: Vec<String>,
     }
 
     pub struct Forgotten {

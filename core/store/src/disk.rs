@@ -50,6 +50,7 @@ pub mod journal;
 mod journals;
 mod manifest;
 mod open;
+mod original;
 pub mod private;
 mod quarantine;
 mod recent;

@@ -9,6 +9,7 @@
 //! number of the batch. When the disk fails or is full the store *stalls*: it acknowledges nothing, keeps accepted
 //! batches in memory, recovers its engine, writes the batches again, and continues. See [`disk`].
 
+pub mod changes;
 pub mod disk;
 pub mod memory;
 pub mod rows;

@@ -9,10 +9,12 @@
 //! allows.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Weak;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use crate::changes::{EachUntil, Original, Tap};
 use crate::{
     BACKLOG_BYTES_DEFAULT, Batch, FORMAT, FORMAT_KEY, Listener, Lsn, Op, ReadError, Row,
     STORE_ID_KEY, Space, Store, StoreEvent, SubmitError, batch_bytes, check_keys,
@@ -64,6 +66,7 @@ struct State {
     failed: Option<String>,
     faults: FaultPlan,
     listeners: Vec<Listener>,
+    tap: Option<Weak<Tap>>,
 }
 
 impl MemoryStore {
@@ -163,6 +166,7 @@ impl MemoryStore {
             failed: None,
             faults,
             listeners: Vec::new(),
+            tap: None,
         };
         Self { state: Mutex::new(state), store_id }
     }
@@ -218,6 +222,30 @@ impl Store for MemoryStore {
     }
 }
 
+impl Original for MemoryStore {
+    fn set_tap(&self, tap: Weak<Tap>) -> Lsn {
+        let mut state = self.state.lock();
+        state.tap = Some(tap);
+        state.synced
+    }
+
+    fn flush(&self) -> Lsn {
+        self.state.lock().last
+    }
+
+    fn read_from(
+        &self,
+        space: Space,
+        from: &[u8],
+        each: &mut EachUntil<'_>,
+    ) -> Result<(), ReadError> {
+        for (key, value) in self.scan(space, &[], from, 1)? {
+            each(&key, &value);
+        }
+        Ok(())
+    }
+}
+
 impl State {
     fn check_readable(&self, space: Space) -> Result<(), ReadError> {
         if self.faults.unreadable.contains(&space) {
@@ -259,6 +287,9 @@ impl State {
         for (number, batch) in self.waiting.drain(..due) {
             self.synced = number;
             self.waiting_bytes -= batch_bytes(&batch);
+            if let Some(tap) = self.tap.as_ref().and_then(Weak::upgrade) {
+                tap(number, std::slice::from_ref(&batch));
+            }
             apply(&mut self.rows, batch);
         }
         Some(StoreEvent::Synced(self.synced))

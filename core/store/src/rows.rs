@@ -20,7 +20,11 @@ pub enum RowsError {
 }
 
 pub fn encode_row(out: &mut Vec<u8>, space: Space, key: &[u8], value: &[u8]) {
-    out.push(space as u8);
+    encode_tagged(out, space as u8, key, value);
+}
+
+pub(crate) fn encode_tagged(out: &mut Vec<u8>, tag: u8, key: &[u8], value: &[u8]) {
+    out.push(tag);
     out.extend((key.len() as u16).to_be_bytes());
     out.extend((value.len() as u32).to_be_bytes());
     out.extend_from_slice(key);
@@ -80,7 +84,7 @@ impl RowDecoder {
 }
 
 /// Key, value and the bytes behind them. `None`: the row is not complete.
-fn split_row(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+pub(crate) fn split_row(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (&[_, key_high, key_low, value_length @ ..], rest) =
         bytes.split_first_chunk::<HEAD_BYTES>()?;
     let (key, rest) = rest.split_at_checked(u16::from_be_bytes([key_high, key_low]).into())?;

@@ -9,7 +9,8 @@ use std::fmt::Write;
 use clap::{Args, Subcommand};
 use outpost_api::Route;
 use outpost_api::cluster::{
-    ClusterStatus, ForgetMember, ForgetQuery, Forgotten, GetCluster, Lane, Seed,
+    ClusterStatus, DiscardCopies, DiscardQuery, DiscardedCopies, ForgetMember, ForgetQuery,
+    Forgotten, GetCluster, Lane, Seed,
 };
 use outpost_api::node::{GetHealth, Health};
 use outpost_node::system::clock::utc;
@@ -32,6 +33,7 @@ enum Verb {
     Status(Status),
     Graph(graph::Graph),
     Forget(Forget),
+    DiscardCopies(Discard),
     Evict(evict::Evict),
 }
 
@@ -44,11 +46,29 @@ enum Verb {
 /// has retained since are accepted, and retained messages removed meanwhile are removed there. Deleted shadows and keys
 /// come back with it. To prevent that, empty its disk first.
 ///
-/// The messages on the node's own disk are lost. The command prints the last count that the node has told.
+/// The copy of the node's store is deleted. So the command refuses while that copy has waiting messages: a node of the
+/// same name with an empty disk would deliver them. Without a copy, the messages on the node's disk are lost, and the
+/// command prints the last count that the node has told.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  outpost cluster forget edge-7")]
 struct Forget {
     /// Name of the node
+    node: String,
+    /// Give up the waiting messages in the copy of the node's store
+    #[arg(long)]
+    discard: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+/// Delete the copies of a member's earlier disks, with their waiting messages
+///
+/// Such a copy stays when its member has started empty or from a backup, and `outpost status` lists it. The copy of
+/// the member's present disk is not deleted.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  outpost cluster discard-copies cloud-2")]
+struct Discard {
+    /// Name of the member
     node: String,
     #[command(flatten)]
     api: Api,
@@ -77,6 +97,7 @@ impl Cluster {
             Verb::Status(status) => status,
             Verb::Graph(graph) => return graph.run(),
             Verb::Forget(forget) => return forget.run(),
+            Verb::DiscardCopies(discard) => return discard.run(),
             Verb::Evict(evict) => return evict.run(),
         };
         let (cluster, as_sent) = fetch(&status.api)?;
@@ -91,7 +112,8 @@ impl Cluster {
 
 impl Forget {
     fn run(self) -> Result<(), Failure> {
-        let call = ForgetMember::call().query(&ForgetQuery { node: self.node.clone() });
+        let query = ForgetQuery { node: self.node.clone(), discard: self.discard };
+        let call = ForgetMember::call().query(&query);
         let Forgotten { dropped, held, spreads, on_its_disk } = self.api.call(call)?;
         if !spreads {
             eprintln!("the other nodes are not told; run this command at each of them");
@@ -109,6 +131,17 @@ impl Forget {
             }
         }
         Ok(())
+    }
+}
+
+impl Discard {
+    fn run(self) -> Result<(), Failure> {
+        let call = DiscardCopies::call().query(&DiscardQuery { node: self.node });
+        let DiscardedCopies { copies, unanswered } = self.api.call(call)?;
+        if !unanswered.is_empty() {
+            eprintln!("no answer from {}; any copies there stay", unanswered.join(", "));
+        }
+        output::print(&format!("copies deleted: {copies}\n"))
     }
 }
 

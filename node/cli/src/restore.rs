@@ -1,5 +1,7 @@
 //! `outpost restore`: checks a backup, and brings a stopped node back to it.
 
+mod from_member;
+
 use std::fmt::Write as _;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read};
@@ -7,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use outpost_actors::shard::{DRILL, LAST_RESTORE_KEY, RESTORED_KEY};
+use outpost_actors::shard::restore_marks;
 use outpost_backup::{BaseFolder, Entry, Manifest, Staged, Staging, Visitor};
 use outpost_node::config::{Config, Sources};
 use outpost_store::Space;
@@ -22,18 +24,24 @@ pub const FORMER: &str = ".before-restore";
 
 const MOUNTED: &str = "differs from the backup, and stays because it is mounted or read-only";
 
-/// Check a backup, and bring a stopped node back to it
+/// Bring a stopped node back to a backup, or to its copy at another member
 ///
 /// Configuration and data return to the folders that they came from. Nothing changes unless the whole file is sound, and
 /// nothing is deleted: the present data moves to `replaced-N` in the data directory.
+///
+/// With --from, only the store is replaced. A member with an empty disk and seeds fetches its current copy by itself.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   outpost restore edge-1.tar.gz --check
   sudo outpost restore edge-1.tar.gz
-  outpost restore edge-1.tar.gz --dir /tmp/drill")]
+  outpost restore edge-1.tar.gz --dir /tmp/drill
+  sudo outpost restore --from cloud-3")]
 pub struct Restore {
     /// A file of `outpost backup`, or - for standard input
-    file: PathBuf,
+    #[arg(required_unless_present = "from")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    member: from_member::FromMember,
     /// Only check the file, and say what it contains
     #[arg(long, conflicts_with_all = ["dir", "data_dir"])]
     check: bool,
@@ -47,11 +55,12 @@ pub struct Restore {
 
 impl Restore {
     pub fn run(self) -> Result<(), Failure> {
-        let name = self.file.display();
-        let mut file: Box<dyn Read> = match self.file.to_str() {
+        let Some(path) = &self.file else { return self.member.run() };
+        let name = path.display();
+        let mut file: Box<dyn Read> = match path.to_str() {
             Some("-") => Box::new(io::stdin()),
             _ => Box::new(
-                File::open(&self.file)
+                File::open(path)
                     .map_err(|why| Failure::new(format!("cannot read {name}: {why}")))?,
             ),
         };
@@ -196,14 +205,10 @@ impl Unpacking<'_> {
     }
 
     fn finish(mut self) -> io::Result<Staged> {
-        self.staging().row(Space::Meta, RESTORED_KEY, b"1")?;
         let now_ms = outpost_node::system::clock::now().wall_ms;
-        let kind = if self.verb.dir.is_some() { DRILL } else { &[] };
-        self.staging().row(
-            Space::Meta,
-            LAST_RESTORE_KEY,
-            &[kind, &now_ms.to_be_bytes()].concat(),
-        )?;
+        for (key, value) in restore_marks(now_ms, self.verb.dir.is_some()) {
+            self.staging().row(Space::Meta, key, &value)?;
+        }
         self.staging.take().expect("it was used above").finish()
     }
 }

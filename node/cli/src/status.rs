@@ -134,7 +134,7 @@ impl Snapshot {
             ),
             ("messages", format!("{accepted} accepted, {delivered} delivered, {dropped} dropped")),
             ("queues", format!("{queued} for clients, {outbox} for peers")),
-            ("single copy", single_copies(&self.stats["single_copy"])),
+            ("single copy", single_copies(&self.stats["single_copy"], &self.stats["copy"])),
             (
                 "stored",
                 format!(
@@ -271,8 +271,25 @@ impl Snapshot {
     }
 }
 
+/// The messages that a lost disk would take with it, and the state of the second copy.
+fn single_copies(figures: &Value, copy: &Value) -> String {
+    let alone = on_this_disk_alone(figures);
+    let holders = copy["current"]["by_holder"].as_object();
+    match holders.and_then(|holders| holders.iter().next()) {
+        Some((holder, is_current)) if is_current == true => {
+            format!("none; {holder} has a current copy of this disk")
+        }
+        Some((holder, _)) => {
+            let behind = duration(copy["behind_seconds"].as_u64().unwrap_or(0));
+            format!("{alone}; the copy at {holder} has not been current for {behind}")
+        }
+        None if copy["on"] == true => format!("{alone}; no other member keeps copies"),
+        None => alone,
+    }
+}
+
 /// The figures are missing while the shard does not answer.
-fn single_copies(figures: &Value) -> String {
+fn on_this_disk_alone(figures: &Value) -> String {
     let Some(parts) = figures["messages"]["by_part"].as_object() else {
         return "unknown".to_owned();
     };
@@ -307,11 +324,11 @@ mod tests {
 
     #[test]
     fn single_copies_show_what_is_unknown() {
-        assert_eq!(single_copies(&Value::Null), "unknown");
+        assert_eq!(single_copies(&Value::Null, &Value::Null), "unknown");
         let parts = json!({ "by_part": { "sessions": 2, "held": 1 } });
         let figures = json!({ "messages": parts, "upper_bound": true, "oldest_seconds": null });
         assert_eq!(
-            single_copies(&figures),
+            single_copies(&figures, &Value::Null),
             "at most 3 messages on this disk alone, the oldest of unknown age"
         );
     }

@@ -62,7 +62,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         rejoins: cluster.is_some_and(|it| it.rejoin),
         declared_groups: config.share_group.iter().map(|it| it.filter.as_str().into()).collect(),
         hands_sessions_over: cluster.is_some_and(|it| it.handover),
-        is_site: cluster.is_some_and(|it| it.advertise.is_none() && it.bind.ip().is_unspecified()),
+        is_site: config.is_site(),
         memory_bytes_max: config.limits.memory_budget(),
         paging: Paging::fitting(limits.memory_budget()),
         overload: limits.overload.iter().filter_map(overload_rule).collect(),

@@ -46,6 +46,8 @@ const DECLARED: &[Declared] = &[
     Declared::of::<features::sites::SitesFeature>(),
 ];
 
+pub(super) use features::copy::start::fetch_into_empty_disk;
+
 /// Builds the features of one node.
 #[derive(Default)]
 pub(super) struct Builder {
@@ -100,6 +102,7 @@ impl Builder {
         #[cfg(feature = "sinks")]
         all.push(Arc::new(features::sinks::SourceFeature::new(node)?));
         all.push(Arc::new(features::pool::PoolFeature::new(node)));
+        all.extend(features::copy::CopyFeature::of_member(node));
         all.push(Arc::new(features::tracing::Exporter::new(node)));
         all.push(Arc::new(features::heartbeat::Heartbeats::new(node)));
         all.push(Arc::new(features::history::HistoryFeature::new(node)));

@@ -96,6 +96,10 @@ section! {
         /// Links detect moderate random loss by themselves. Set this for heavier loss: the speed then follows only the
         /// arrival of packets (BBR instead of CUBIC). On a shared link such traffic takes more than its share.
         pub lossy_links: bool = false;
+        /// Keeps a second copy of this member's store at another member, and the copy of another member here. A member that
+        /// starts with an empty disk fetches its copy. Turn it off on a metered link or a small disk. Sites, leaves and nodes
+        /// with `durability = "memory"` take no part. Metrics: `outpost_copy_behind_seconds`, `outpost_copy_sent_bytes_total`.
+        pub copy: bool = true;
         /// Forwards the traffic of nodes that have no link to each other. Turn it off at a site with a metered link and
         /// several links; the site still uses other nodes as relays.
         pub relay: bool = true;

@@ -9,6 +9,13 @@ use super::Config;
 use crate::system::clock::CertificateClock;
 
 impl Config {
+    /// Whether the node is a member that no other node can dial.
+    pub(crate) fn is_site(&self) -> bool {
+        self.cluster
+            .as_ref()
+            .is_some_and(|it| it.advertise.is_none() && it.bind.ip().is_unspecified())
+    }
+
     /// The end of this node's certificate, which may be a renewed one, in seconds since 1970. Reads the files.
     pub fn cluster_certificate_end_s(&self) -> Option<i64> {
         let links = link_config(self, &CertificateClock::default())?;

@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod bridge;
+pub mod copy;
 pub mod device_health;
 pub mod devices;
 #[cfg(feature = "firmware")]

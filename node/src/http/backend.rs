@@ -157,7 +157,10 @@ pub enum AdminRequest {
     /// Clear the retained message of a topic.
     RetainedRemove(String),
     /// The node of this name is gone for good. Messages for it are dropped.
-    ForgetPeer(String),
+    ForgetPeer {
+        node: String,
+        discard: bool,
+    },
     /// Revoke the certificates of a node.
     Evict {
         node: String,

@@ -5,12 +5,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use outpost_actors::shard::DiskShare;
+use outpost_backup::STORE_FOLDER;
 use outpost_store::disk::{held_bytes, own_bytes};
 
 use crate::config::Config;
-
-/// The folder of the store's engine, in the data directory.
-const STORE_FOLDER: &str = "data";
 
 /// The unit of `st_blocks` on every file system.
 const BLOCK_BYTES: u64 = 512;

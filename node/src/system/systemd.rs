@@ -15,6 +15,11 @@ pub fn ready(status: &str) {
     notify(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
+/// Asks for so much more time until [`ready`].
+pub(crate) fn extend_start(time: std::time::Duration) {
+    notify(&[NotifyState::ExtendTimeoutUsec(time.as_micros().try_into().unwrap_or(u32::MAX))]);
+}
+
 /// Reports that files are being loaded, until [`ready`].
 pub fn reloading() {
     // systemd matches the message to its request by the time.

@@ -1,4 +1,4 @@
-//! A backup, its rows and a pack of the store: reading never panics, and no row has an empty key.
+//! A backup, its rows, a pack of the store and the changes for a copy: reading never panics, and no row has an empty key.
 //! `cargo +nightly fuzz run backup`
 
 #![no_main]
@@ -8,5 +8,6 @@ use outpost_store::rows::RowDecoder;
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = outpost_backup::read(&mut &*bytes, &mut ());
     let _ = outpost_store::disk::unpack(bytes);
+    let _ = outpost_store::changes::decode(&bytes.to_vec().into());
     let _ = RowDecoder::default().feed(bytes, &mut |_, key, _| assert!(!key.is_empty()));
 });

@@ -28,6 +28,12 @@ pub const FORMAT: u64 = 1;
 /// Bytes of the files of a configuration together. A restore holds them in memory until the archive is checked.
 pub const CONFIG_BYTES_MAX: u64 = 256 << 20;
 
+/// The folder of the data directory with the copies of other members' stores. They are no part of this node's backup.
+pub const COPIES_FOLDER: &str = "copies";
+
+/// The folder of the data directory with the store.
+pub const STORE_FOLDER: &str = "data";
+
 const MANIFEST: &str = "backup.json";
 const ROWS: &str = "store";
 const END: &str = "end";
@@ -72,7 +78,7 @@ impl BaseFolder {
 
 /// Whether an entry of the data directory stays out of backups, and in its place during a restore.
 fn is_left_alone(name: &str) -> bool {
-    ["LOCK", "lost+found", "probe", "reserve", "restoring"].contains(&name)
+    ["LOCK", COPIES_FOLDER, "lost+found", "probe", "reserve", "restoring"].contains(&name)
         || name.starts_with("replaced-")
 }
 

@@ -3,6 +3,7 @@
 //! Everything happens inside the data directory, because that directory may be a mount point:
 //! the archive goes to `restoring/`, and the present data to `replaced-N/`.
 
+use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use outpost_store::{Batch, DiskStore, Op, Options, Space, Store as _};
 
-use crate::{BaseFolder, Entry, is_left_alone};
+use crate::{BaseFolder, Entry, STORE_FOLDER, is_left_alone};
 
 /// Rows that share a sync.
 const BATCH_BYTES: usize = 1 << 20;
@@ -123,9 +124,19 @@ impl Staging {
 impl Staged {
     /// Moves the copy into its place. Returns the folder with the former data, if there was any.
     pub fn commit(&mut self) -> io::Result<Option<PathBuf>> {
+        self.replace(&|_| true)
+    }
+
+    /// Like [`Staged::commit`], but only the store is replaced. The history and the other files stay.
+    pub fn commit_store(&mut self) -> io::Result<Option<PathBuf>> {
+        self.replace(&|name| name == STORE_FOLDER)
+    }
+
+    fn replace(&mut self, is_replaced: &dyn Fn(&OsStr) -> bool) -> io::Result<Option<PathBuf>> {
         let numbered = (1..u32::MAX).map(|number| self.data_dir.join(format!("replaced-{number}")));
         let aside = { numbered }.find(|path| !path.exists()).expect("one of so many is free");
-        let former = movable(&self.data_dir)?;
+        let mut former = movable(&self.data_dir)?;
+        former.retain(|name| is_replaced(name));
         for name in &former {
             create_folder(&aside)?;
             fs::rename(self.data_dir.join(name), aside.join(name))?;

@@ -4,8 +4,8 @@ use std::{
     collections::HashSet,
     panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
-    sync::Arc,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
@@ -20,6 +20,7 @@ use super::recovery::Recovery;
 use super::search::Suspicion;
 use super::view::Skipped;
 use super::{CLOSE_TIMEOUT, Engine, Options, Slot};
+use crate::changes::Tap;
 use crate::{
     Batch, Listener, Lsn, Op, Space, Stall, StoreEvent, SubmitError, Urgency, batch_bytes,
     check_keys,
@@ -45,6 +46,7 @@ pub(super) struct Writer {
     progress: Condvar,
     synced: AtomicU64,
     listeners: Mutex<Vec<Listener>>,
+    pub(super) tap: Mutex<Option<Weak<Tap>>>,
     pub(super) options: Options,
     pub(super) path: PathBuf,
     /// The engine's number for the next batch: all earlier ones are synced.
@@ -115,6 +117,7 @@ impl Writer {
             progress: Condvar::new(),
             synced: AtomicU64::new(0),
             listeners: Mutex::default(),
+            tap: Mutex::default(),
             options,
         }
     }
@@ -160,6 +163,10 @@ impl Writer {
 
     pub(super) fn synced(&self) -> Lsn {
         Lsn(self.synced.load(Ordering::Acquire))
+    }
+
+    pub(super) fn last_accepted(&self) -> Lsn {
+        Lsn(self.backlog.lock().last)
     }
 
     pub(super) fn listen(&self, listener: Listener) {
@@ -354,6 +361,11 @@ impl Writer {
         self.backlog.lock().bytes -= group.bytes;
         let synced = self.synced.fetch_add(group.count, Ordering::AcqRel) + group.count;
         self.notify(&StoreEvent::Synced(Lsn(synced)));
+        // After the listeners, so that no acknowledgement waits for the copy.
+        let tap = self.tap.lock().as_ref().and_then(Weak::upgrade);
+        if let Some(tap) = tap {
+            tap(Lsn(synced), &group.batches);
+        }
         self.backlog.lock().notified = synced;
         self.progress.notify_all();
     }

@@ -33,6 +33,8 @@ pub(crate) struct PoolFeature {
     leaves: Leaves,
     registry: Registry,
     data_thread: DataThreadHandle,
+    /// The store from whose copy this member has started.
+    fetched: Option<u64>,
 }
 
 impl PoolFeature {
@@ -42,6 +44,7 @@ impl PoolFeature {
             leaves: node.leaves.clone(),
             registry: node.registry.clone(),
             data_thread: node.data_thread.clone(),
+            fetched: crate::cluster::fetched::read(node.store).map(|place| place.store),
         }
     }
 
@@ -87,8 +90,9 @@ impl PoolFeature {
         let is_draining = phase != DrainPhase::Serving;
         let offer = offer.map(|offer| Offer { is_draining, ..offer.clone() });
         let (pool, disks) = self.registry.read(|table| (Pool::read(table), Disks::read(table)));
+        let fetched = self.fetched;
         let mut changes = pool.review(me, offer.as_ref(), |name| fate(name).is_some());
-        changes.extend(disks.review((me, store_id), waiting, fate, now.wall_ms));
+        changes.extend(disks.review((me, store_id), fetched, waiting, fate, now.wall_ms));
         if !changes.is_empty() {
             let changes = changes.into_iter().map(|(key, value)| (key, value.map(Into::into)));
             if self.registry.write(changes.collect()).await.is_err() {

@@ -98,8 +98,8 @@ impl NodeBackend {
             ),
             AdminRequest::RetainedMessage(topic) => self.retained_message(topic).await,
             AdminRequest::RetainedRemove(topic) => self.remove_retained(topic).await,
-            AdminRequest::ForgetPeer(name) => {
-                Ok(value::<ForgetMember>(&self.forget_peer(&name).await?))
+            AdminRequest::ForgetPeer { node, discard } => {
+                Ok(value::<ForgetMember>(&self.forget_peer(&node, discard).await?))
             }
             AdminRequest::Evict { node, list, force } => {
                 Ok(value::<EvictMember>(&self.evict(node, list, force).await?))

@@ -12,7 +12,11 @@ use crate::shadow::ShadowCommand;
 impl NodeBackend {
     /// Refused while the peer has a link here, because it would get everything again at once. Succeeds without an
     /// effect when the order of another node came first.
-    pub(super) async fn forget_peer(&self, name: &str) -> Result<cluster::Forgotten, AdminError> {
+    pub(super) async fn forget_peer(
+        &self,
+        name: &str,
+        discard: bool,
+    ) -> Result<cluster::Forgotten, AdminError> {
         if self.links.departures().phase() == DrainPhase::Left {
             let text = "this node has left the cluster, so all other nodes only seem to be away";
             return Err(AdminError::Refused(text.to_owned()));
@@ -26,6 +30,13 @@ impl NodeBackend {
             return Err(AdminError::Refused(text));
         }
         let peer = NodeId::from_name(name);
+        if !discard {
+            for feature in &*self.features {
+                if let Some(why) = feature.keeps_member(name).await {
+                    return Err(AdminError::Refused(why));
+                }
+            }
+        }
         let me = NodeId::from_name(&self.name);
         let members = self.cluster.running().map(|cluster| cluster.status().members);
         let is_member = members.iter().flatten().any(|member| member.name == name);

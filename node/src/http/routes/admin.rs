@@ -106,12 +106,13 @@ pub(super) async fn serve_again(backend: Data<Shared>) -> Result<HttpResponse, A
     answer(&backend, AdminRequest::Redirect(None)).await
 }
 
-/// `DELETE /api/v1/cluster/member?node=`.
+/// `DELETE /api/v1/cluster/member?node=&discard=`.
 pub(super) async fn forget_peer(
     backend: Data<Shared>,
     query: Query<ForgetQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    answer(&backend, AdminRequest::ForgetPeer(query.into_inner().node)).await
+    let ForgetQuery { node, discard } = query.into_inner();
+    answer(&backend, AdminRequest::ForgetPeer { node, discard }).await
 }
 
 /// `POST /api/v1/cluster/evict?node=&force=`.

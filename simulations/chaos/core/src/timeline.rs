@@ -68,10 +68,47 @@ pub struct Crash {
 }
 
 impl Timeline {
+    /// The time before which the copy of a lost disk must have everything, by the faults alone. The beginning counts as a fault.
+    pub fn copied_until(&self, loss: usize) -> Micros {
+        let mut until = self.episodes[loss].began;
+        for earlier in self.episodes[..loss].iter().rev() {
+            if earlier.ended.is_none_or(|ended| ended + AFTERMATH + CONTACT > until) {
+                until = until.min(earlier.began);
+            }
+        }
+        if until < self.began + AFTERMATH + CONTACT { 0 } else { until - CONTACT }
+    }
+
     /// Whether all faults so far are over, with some time for their backlogs.
     pub fn is_calm(&self, at: Micros) -> bool {
         self.episodes
             .iter()
             .all(|it| it.ended.is_some_and(|ended| ended + AFTERMATH + CONTACT < at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::SECOND;
+
+    #[test]
+    fn a_copy_has_what_three_calm_seconds_have_followed() {
+        let copied_s = |earlier: &[(u64, u64)]| {
+            let episode = |&(began, ended): &(u64, u64)| Episode {
+                fault: Fault::Kill { node: 0 },
+                text: String::new(),
+                began: began * SECOND,
+                ended: Some(ended * SECOND),
+                effect: String::new(),
+                took_effect: true,
+                lost_data: false,
+                backup: None,
+            };
+            let episodes = earlier.iter().chain(&[(100, 101)]).map(episode).collect();
+            Timeline { episodes, ..Timeline::default() }.copied_until(earlier.len()) / SECOND
+        };
+        assert_eq!([copied_s(&[]), copied_s(&[(70, 82)]), copied_s(&[(70, 83)])], [97, 97, 67]);
+        assert_eq!([copied_s(&[(50, 60), (70, 83)]), copied_s(&[(10, 90)])], [47, 0]);
     }
 }

@@ -36,6 +36,12 @@ pub const LAST_RESTORE_KEY: &[u8] = b"last_restore";
 /// Begins that row after `restore --dir`, which makes a copy for a drill.
 pub const DRILL: &[u8] = b"drill ";
 
+/// The keys and values in `Space::Meta` that mark a store as restored at this time.
+pub fn restore_marks(wall_ms: u64, is_drill: bool) -> [(&'static [u8], Vec<u8>); 2] {
+    let kind = if is_drill { DRILL } else { &[] };
+    [(RESTORED_KEY, b"1".to_vec()), (LAST_RESTORE_KEY, [kind, &wall_ms.to_be_bytes()].concat())]
+}
+
 /// Lives that a store remembers. Fewer: a restored store that starts more often before its first link is not recognized; more:
 /// each start writes a longer row.
 pub const LIVES_MAX: usize = 64;

@@ -24,6 +24,9 @@ const STARTS_MAX: usize = 3;
 const BACKUP_FILE: &str = "backup.tar.gz";
 const BACKUP_AGE: Duration = Duration::from_secs(5);
 
+/// Begins the log line of a member that starts from its copy.
+const FETCHED: &str = "copy.fetched:";
+
 impl Rig {
     pub(super) async fn back_up(&self, index: NodeIndex) -> Result<Backup, String> {
         let site = &self.nodes[index].site;
@@ -77,9 +80,16 @@ impl Rig {
             done.push("forgotten".to_owned());
         }
         let began = self.view.clock.now();
+        let log_bytes = node.site.file("log").metadata().map_or(0, |log| log.len());
         if self.start_again(index).await {
             let seconds = (self.view.clock.now() - began) as f64 / 1e6;
             done.push(format!("served again after {seconds:.1} s"));
+        }
+        if String::from_utf8_lossy(&node.site.log_from(log_bytes)).contains(FETCHED) {
+            done.push("started from its copy".to_owned());
+            let mut timeline = self.view.timeline.lock();
+            let at = timeline.copied_until(episode);
+            timeline.episodes[episode].backup = Some(Backup { at, of: index, is_silent: false });
         }
         // The manual asks for this between the steps of a rolling restart. The end of the run shows if it never comes.
         if (is_orderly || loses_disk) && self.is_alone(episode) {
@@ -144,7 +154,8 @@ impl Rig {
     }
 
     /// Like an operator, the lab forgets a member only after `outpost status` has shown that member. Otherwise the problem could begin
-    /// and end between two looks. A node that is down only briefly is thus not forgotten.
+    /// and end between two looks. A node that is down only briefly is thus not forgotten, and neither is one whose copy has
+    /// waiting messages.
     fn forget(&self, lost: NodeIndex) -> Look<'_> {
         let is_member = |it: &NodeIndex| self.view.scenario.nodes[*it].role == Role::Member;
         let other =
