@@ -44,6 +44,9 @@ use std::collections::BTreeMap;
 use tally::Tally;
 use world::World;
 
+/// One in so many seeds of line 5 has leaves, whose hub starts from its copy.
+const HUB_RECOVERY_EVERY: u64 = 25;
+
 /// A bug planted in the driver's part, to prove that the checkers see it. The cores stay as they are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutant {
@@ -234,6 +237,9 @@ pub struct Outcome {
 pub fn run(seed: u64, options: Options) -> Outcome {
     if options.line == Some(7) {
         return leaves::hubs::run_line(seed, options.trace);
+    }
+    if options.line == Some(5) && seed % HUB_RECOVERY_EVERY == HUB_RECOVERY_EVERY - 1 {
+        return leaves::hubs::run_recovery(seed, options.trace);
     }
     let mut world = World::new(
         seed,

@@ -101,6 +101,7 @@ fn deck(line: u8, random: &mut Random) -> Vec<Card> {
         5 => vec![
             Card::InTurn(Operation::Destroy),
             Card::InTurn(Operation::ForceLeave),
+            Card::InTurn(Operation::Recover),
             Card::Restore,
         ],
         _ => vec![Card::Rollback, Card::Rollback, Card::Clone],

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use outpost_actors::shard::{LAST_RESTORE_KEY, RESTORED_KEY};
+use outpost_actors::shard::restore_marks;
 use outpost_chaos::timeline;
 use outpost_store::Space;
 use outpost_store::memory::Rows;
@@ -11,12 +11,18 @@ use crate::clock::{MS, Micros};
 use crate::random::Random;
 use crate::world::{Happening, Stage, World};
 
-#[derive(Debug)]
-struct Backup {
+/// The rows of a node at one moment: a backup, or the copy at another member.
+pub(crate) struct Backup {
     node: usize,
     at: Micros,
     store_id: u64,
     rows: Rows,
+}
+
+impl std::fmt::Debug for Backup {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "the rows of node {} at {}", self.node, self.at)
+    }
 }
 
 /// How often disks are put back or copied in a run, and the latest backup.
@@ -76,11 +82,37 @@ impl World {
     }
 
     pub(crate) fn back_up(&mut self, node: usize) {
+        self.restores.backup = Some(self.backup_of(node));
+    }
+
+    pub(crate) fn backup_of(&mut self, node: usize) -> Backup {
         let at = self.clock.now();
         let disk = &self.nodes[node].disk;
         self.history.step(at, &[40, node as u64], || format!("node {node} is backed up"));
-        self.restores.backup =
-            Some(Backup { node, at, store_id: disk.store_id(), rows: disk.rows() });
+        Backup { node, at, store_id: disk.store_id(), rows: disk.rows() }
+    }
+
+    /// The node dies with its disk, and stays down until [`World::start_from_copy`].
+    pub(crate) fn lose_disk_with_copy(&mut self, copy: &Backup) {
+        let Backup { node, at, .. } = *copy;
+        self.begin_loss(node, Some(timeline::Backup { at, of: node, is_silent: false }));
+        self.crash(node, "disk destroyed, with a copy");
+        self.nodes[node].is_retired = true;
+    }
+
+    /// Another machine starts under the node's name, with the copy that it has fetched.
+    pub(crate) fn start_from_copy(&mut self, copy: Backup) {
+        let Backup { node, store_id, mut rows, .. } = copy;
+        self.mark_as_restored(node, &mut rows);
+        self.nodes[node].put_back(store_id, &rows);
+        self.nodes[node].is_retired = false;
+        self.versions.retain(|(of, _), _| *of != node);
+        self.start(node);
+    }
+
+    fn mark_as_restored(&self, node: usize, rows: &mut Rows) {
+        let marks = restore_marks(self.now_at(node).wall_ms, false);
+        rows.extend(marks.map(|(key, value)| ((Space::Meta, key.into()), value.into())));
     }
 
     /// Puts the last backup on its node, or on the next node for a clone. Unless it is silent, it has the marks of `outpost restore`.
@@ -96,11 +128,7 @@ impl World {
             self.restores.rolled_back.insert(node);
         } else {
             self.restores.rolled_back.remove(&node);
-            rows.insert((Space::Meta, RESTORED_KEY.into()), "1".into());
-            rows.insert(
-                (Space::Meta, LAST_RESTORE_KEY.into()),
-                self.now_at(node).wall_ms.to_be_bytes().to_vec().into(),
-            );
+            self.mark_as_restored(node, &mut rows);
         }
         self.begin_loss(node, Some(timeline::Backup { at, of, is_silent }));
         self.crash(

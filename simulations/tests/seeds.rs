@@ -35,6 +35,11 @@ fn each_line_of_the_contract_holds() {
 }
 
 #[test]
+fn a_hub_that_starts_from_its_copy_loses_only_exposed_messages() {
+    assert_eq!(failures([24, 49], Options { line: Some(5), ..Options::default() }), "");
+}
+
+#[test]
 fn nothing_acknowledged_is_lost_whatever_breaks() {
     assert_eq!(failures(0..20, Options::default()), "");
 }

@@ -117,7 +117,8 @@ impl World {
 
     /// Whether no operator and no backup can reach a node.
     pub(super) fn is_untouched(&self, node: usize) -> bool {
-        !self.is_member(node) || !(self.options.maintain || self.options.restore)
+        let is_restored = self.history.losses().any(|it| it.backup.is_some_and(|it| it.of == node));
+        !self.is_member(node) || !(self.options.maintain || self.options.restore || is_restored)
     }
 
     /// Words of which each name outside the share of a leaf has one.

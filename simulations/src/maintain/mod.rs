@@ -18,7 +18,7 @@ use crate::random::Random;
 use crate::world::{Happening, World};
 
 pub(crate) use devices::{WATCHED, status_topic};
-pub(crate) use operator::Operation;
+pub(crate) use operator::{COPY_LAG_MAX, Operation};
 
 /// The state of the operator and of the additional clients.
 #[derive(Debug)]

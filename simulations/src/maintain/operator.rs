@@ -5,6 +5,7 @@
 //!  drain:   Draining ─────────▶ Stopping ─▶ Starting
 //!  leave:   Leaving ──────────▶ Replacing ─▶ Starting
 //!  destroy: Forgetting ───────▶ Replacing ─▶ Starting      (some destroyed nodes are not forgotten)
+//!  recover: Copied ─▶ Absent ─▶ Starting                   (the disk is lost, and the node starts from its copy)
 //! ```
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use crate::Mutant;
 use crate::clock::{MS, Micros, SECOND};
 use crate::node::Link;
 use crate::random::Random;
+use crate::restoring::Backup;
 use crate::schedule::RELINK;
 use crate::world::{Happening, Stage, World};
 
@@ -29,6 +31,9 @@ const STOP_WAIT: Micros = 3 * SECOND;
 /// The peers of an ended process have noticed the end of their links after this time.
 const LINKS_END: Micros = 400 * MS;
 
+/// A copy lacks at most the changes of this time: its holder syncs once a second.
+pub(crate) const COPY_LAG_MAX: Micros = 1_500 * MS;
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Operation {
     Restart,
@@ -36,6 +41,7 @@ pub(crate) enum Operation {
     Leave,
     ForceLeave,
     Destroy,
+    Recover,
 }
 
 #[derive(Debug)]
@@ -56,6 +62,9 @@ enum Step {
     Replacing {
         keeps_name: bool,
     },
+    /// The holder of the node's copy has got its last change.
+    Copied(Backup),
+    Absent(Backup),
     Starting,
 }
 
@@ -72,7 +81,13 @@ pub(super) struct Operator {
 impl Operator {
     /// Each seed draws a subset of the operations, which may be empty.
     pub(super) fn new(random: &mut Random) -> Self {
-        let all = [Operation::Restart, Operation::Drain, Operation::Leave, Operation::Destroy];
+        let all = [
+            Operation::Restart,
+            Operation::Drain,
+            Operation::Leave,
+            Operation::Destroy,
+            Operation::Recover,
+        ];
         let operations = all.into_iter().filter(|_| random.permille(450)).collect();
         Self {
             operations,
@@ -180,6 +195,9 @@ impl World {
                 (Step::Leaving { force }, POLL)
             }
             Operation::Destroy => self.destroy(node),
+            Operation::Recover => {
+                (Step::Copied(self.backup_of(node)), self.maintenance.random.range(0, COPY_LAG_MAX))
+            }
         };
         self.plan_step(node, next);
     }
@@ -208,6 +226,16 @@ impl World {
             Step::Replacing { .. } if !self.repeat_lost_orders(node) => Some((step, POLL)),
             Step::Replacing { keeps_name } => {
                 self.replace(node, keeps_name);
+                Some((Step::Starting, POLL))
+            }
+            Step::Copied(copy) => {
+                self.lose_disk_with_copy(&copy);
+                let random = &mut self.maintenance.random;
+                let longest = if random.permille(500) { 60 * SECOND } else { 6 * SECOND };
+                Some((Step::Absent(copy), random.range(LINKS_END, longest)))
+            }
+            Step::Absent(copy) => {
+                self.start_from_copy(copy);
                 Some((Step::Starting, POLL))
             }
             Step::Starting if self.nodes[node].is_up() => None,

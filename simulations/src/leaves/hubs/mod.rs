@@ -12,7 +12,9 @@ use outpost_model::QoS;
 use super::rights::Rights;
 use crate::clock::{MS, Micros, SECOND};
 use crate::history::Published;
+use crate::maintain::COPY_LAG_MAX;
 use crate::random::Random;
+use crate::restoring::Backup;
 use crate::rules::Rules;
 use crate::schedule::cut;
 use crate::world::World;
@@ -53,6 +55,8 @@ enum Fault {
     Partition,
     /// A member is down, and returns with an empty disk. That happens once in a run, to a cluster that was whole.
     LostDisk,
+    /// The same, but the member starts from its copy.
+    Recovery,
 }
 
 const KINDS: [Fault; 8] = [
@@ -71,6 +75,8 @@ struct Run {
     random: Random,
     /// The members that are down, with the time of their return.
     down: BTreeMap<usize, Micros>,
+    /// The copy of a member that is down without its disk.
+    copies: BTreeMap<usize, Backup>,
     /// Since when all members have been linked, if they are now.
     whole_since: Option<Micros>,
 }
@@ -94,13 +100,21 @@ pub fn run(seed: u64, is_traced: bool, bug: Option<Bug>) -> Outcome {
 
 /// Line 7 of the contract: a leaf loses its hub. In a third of the seeds, a second fault follows.
 pub fn run_line(seed: u64, is_traced: bool) -> Outcome {
+    run_loss(seed, is_traced, [Fault::CutFromHub, Fault::Outage, Fault::LostDisk, Fault::LostDisk])
+}
+
+/// Line 5 at a hub, which loses its disk and starts from its copy.
+pub fn run_recovery(seed: u64, is_traced: bool) -> Outcome {
+    run_loss(seed, is_traced, [Fault::Recovery; 4])
+}
+
+fn run_loss(seed: u64, is_traced: bool, losses: [Fault; 4]) -> Outcome {
     let mut run = Run::new(seed, is_traced, None);
     if run.random.permille(500) {
         run.strike(Fault::Order);
     }
     run.work(5 * SECOND);
-    let loss =
-        [Fault::CutFromHub, Fault::Outage, Fault::LostDisk, Fault::LostDisk][run.random.index(4)];
+    let loss = losses[run.random.index(losses.len())];
     run.strike(loss);
     if run.random.permille(330) {
         let pause = run.random.range(0, LONG);
@@ -135,8 +149,13 @@ impl Run {
                 .for_each(|site| site.is_no_standby = bug == Some(Bug::NoStandby));
         }
         world.start_all();
-        let mut run =
-            Self { world, random: Random::new(seed, 13), down: BTreeMap::new(), whole_since: None };
+        let mut run = Self {
+            world,
+            random: Random::new(seed, 13),
+            down: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            whole_since: None,
+        };
         run.set_up();
         run
     }
@@ -177,7 +196,7 @@ impl Run {
             Fault::CrashOfLeaf => world.crash(leaf, "crash of a leaf"),
             Fault::CrashOfMember => self.stop(hub, now, "crash of a member"),
             Fault::Outage => self.stop(hub, now + LONG, "outage"),
-            Fault::LostDisk => {
+            Fault::LostDisk | Fault::Recovery => {
                 let is_whole = self.whole_since.is_some_and(|since| since + 5 * SECOND < now);
                 if is_whole && hub != CLOUD && !world.history.has_lost_disk() {
                     if self.random.permille(500) {
@@ -185,14 +204,27 @@ impl Run {
                         self.world.separate(hub, CLOUD, now + 5 * SECOND, "partition");
                         self.work(4 * SECOND);
                     }
-                    self.stop(hub, until + 4 * SECOND, "lost disk");
-                    self.world.begin_loss(hub, None);
-                    if let Some(rules) = &mut self.world.nodes[hub].rules {
-                        rules.earlier = std::mem::take(&mut rules.archive).into_values().collect();
-                    }
-                    self.world.nodes[hub].put_back(self.random.bits(), &BTreeMap::new());
+                    self.lose_disk(hub, until + 4 * SECOND, fault == Fault::Recovery);
                 }
             }
+        }
+    }
+
+    fn lose_disk(&mut self, hub: usize, until: Micros, has_copy: bool) {
+        if has_copy {
+            let copy = self.world.backup_of(hub);
+            let lag = self.random.range(0, COPY_LAG_MAX);
+            self.work(lag);
+            self.world.lose_disk_with_copy(&copy);
+            self.copies.insert(hub, copy);
+            self.down.insert(hub, until + lag);
+        } else {
+            self.stop(hub, until, "lost disk");
+            self.world.begin_loss(hub, None);
+            self.world.nodes[hub].put_back(self.random.bits(), &BTreeMap::new());
+        }
+        if let Some(rules) = &mut self.world.nodes[hub].rules {
+            rules.earlier = std::mem::take(&mut rules.archive).into_values().collect();
         }
     }
 
@@ -230,8 +262,12 @@ impl Run {
         for _ in 0..span / STEP {
             let now = self.world.clock.now();
             for (member, _) in self.down.extract_if(.., |_, until| *until <= now) {
-                self.world.nodes[member].is_retired = false;
-                self.world.start(member);
+                if let Some(copy) = self.copies.remove(&member) {
+                    self.world.start_from_copy(copy);
+                } else {
+                    self.world.nodes[member].is_retired = false;
+                    self.world.start(member);
+                }
             }
             self.world.offer_and_knock();
             if self.random.permille(50) {
