@@ -138,7 +138,11 @@ impl Owner {
             return;
         }
         let watch = Arc::new(Mutex::new(Watch::Idle));
-        let worker = Worker { owner: Arc::clone(self), watch: Arc::clone(&watch) };
+        let worker = Worker {
+            owner: Arc::clone(self),
+            watch: Arc::clone(&watch),
+            protocol_due: None.into(),
+        };
         let thread = std::thread::Builder::new().name("outpost-port".into());
         *current = match thread.spawn(move || worker.run()) {
             Ok(_) => Some(watch),

@@ -1,6 +1,7 @@
 //! The values of a device as rules and holds need them: live, at the resolution of the device, and safe.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use outpost_modbus::Register;
 use outpost_model::{Quality, Reading};
@@ -9,7 +10,9 @@ use super::polls::typed;
 use super::topics::{OFFLINE, Slot, Topics};
 use super::{Device, Inner};
 use crate::modbus::Profile;
-use crate::{DeviceConfig, DriverSpec, Open, PortKind, Report, Resource, Value, ValueType};
+use crate::{
+    DeviceConfig, DriverSpec, Open, PortKind, Readings, Report, Resource, Value, ValueType,
+};
 
 /// Intervals, or time-outs, without a reading after which a value is stale.
 const STALE_INTERVALS: u64 = 3;
@@ -207,14 +210,28 @@ impl Device {
         self.inner.lock().topics.writable(resource).map(drop)
     }
 
+    /// Removes the readings that would be late already at this age. Their next poll is due.
+    pub fn drop_late(&self, readings: &mut Readings, age: Duration) {
+        let topics = &self.inner.lock().topics;
+        let is_late = |slot: &Slot| {
+            self.late_after_ms(slot).is_some_and(|ms| age > Duration::from_millis(ms))
+        };
+        readings.0.retain(|(name, _)| !topics.find(name).is_some_and(is_late));
+    }
+
+    /// `None`: the resource is not polled.
+    fn late_after_ms(&self, slot: &Slot) -> Option<u64> {
+        let interval_ms = Some(slot.traits.interval_ms).filter(|ms| *ms > 0)?;
+        Some(interval_ms.max(self.config.timeout_ms).saturating_mul(STALE_INTERVALS))
+    }
+
     /// Whether a polled resource has had no reading for three intervals.
     pub(super) fn is_late(&self, inner: &Inner, slot: &Slot) -> bool {
         // A driver that is not a protocol reports a silent sensor by itself, so its last call counts.
         let is_protocol = matches!(self.spec.open, Open::Protocol(_));
         let read_ms = if is_protocol { slot.read_ms } else { inner.answered_ms };
-        let interval_ms = slot.traits.interval_ms;
-        let limit_ms = interval_ms.max(self.config.timeout_ms).saturating_mul(STALE_INTERVALS);
-        interval_ms > 0 && self.context.now_ms() > read_ms.saturating_add(limit_ms)
+        self.late_after_ms(slot)
+            .is_some_and(|ms| self.context.now_ms() > read_ms.saturating_add(ms))
     }
 
     fn reading_now(&self, inner: &Inner, slot: &Slot) -> Reading {

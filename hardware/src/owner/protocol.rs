@@ -40,13 +40,19 @@ impl Worker {
             }
         }
         let mut outcomes = Vec::new();
+        let began = Instant::now();
+        let planned = self.protocol_due.take().map_or(began, |due| due.min(began));
         let turn = || (protocol.turn(Instant::now(), &mut outcomes), protocol.take_counts());
         let Some((result, counts)) = self.call(None, self.deadline(), turn)? else {
             return Ok(None);
         };
         *self.owner.context.counters.modbus.lock() += counts;
-        for (id, outcome) in outcomes {
+        for (id, mut outcome) in outcomes {
             if let Some(seat) = seats.iter().find(|seat| *seat.id.lock() == Some(id)) {
+                // A reply that has waited through a freeze would pass for a new reading.
+                if let Outcome::Read(readings) = &mut outcome {
+                    seat.device.drop_late(readings, planned.elapsed());
+                }
                 self.handle_outcome(&seat.device, outcome);
             }
         }
@@ -57,7 +63,8 @@ impl Worker {
             }
         }
         let due = result.map_err(|error| self.owner.disconnect(&error.to_string()));
-        Ok(earliest(next, due.ok().flatten()))
+        self.protocol_due.set(due.ok().flatten());
+        Ok(earliest(next, self.protocol_due.get()))
     }
 
     /// Closes or opens a TCP connection as the protocol asks. The port stays claimed, and its devices notice nothing.

@@ -1,5 +1,6 @@
 //! The thread of a port. Everything that may block or panic runs inside `Worker::call`.
 
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +19,8 @@ pub(super) const OPEN_DEADLINE: Duration = Duration::from_secs(40);
 pub(super) struct Worker {
     pub owner: Arc<Owner>,
     pub watch: Arc<Mutex<Watch>>,
+    /// The time for which the port's protocol has planned its next turn.
+    pub protocol_due: Cell<Option<Instant>>,
 }
 
 /// Another thread has taken over. This thread must end without touching the port or its devices.
