@@ -59,6 +59,8 @@ pub(crate) struct Catalog {
     pub readers: TopicTable<Key>,
     /// The owners and topics of descriptions whose rows are out of date.
     unsaved: BTreeSet<(String, String)>,
+    /// The owners and topics of descriptions that have changed, and have no new stamp yet.
+    pub unstamped: BTreeSet<(String, String)>,
     /// The owners and topics of deleted descriptions that still count, and when each of them ends. They have no row.
     pub deleted: BTreeMap<(String, String), u64>,
     bytes: usize,
@@ -132,7 +134,8 @@ impl Catalog {
     /// After an error, the earlier description on this topic stays.
     pub fn insert(&mut self, owner: &str, topic: &str, new: Description) -> Result<(), String> {
         if let Some(old) = self.description(owner, topic)
-            && *old == (Description { login: old.login.clone(), ..new.clone() })
+            && *old
+                == (Description { login: old.login.clone(), stamp_ms: old.stamp_ms, ..new.clone() })
         {
             return Ok(());
         }
@@ -170,6 +173,18 @@ impl Catalog {
     /// Takes [`Catalog::remove_at`] back.
     pub fn keep(&mut self, place: (String, String)) {
         self.unsaved.extend(self.deleted.remove(&place).map(|_| place));
+    }
+
+    /// Does nothing for a description that is gone.
+    pub fn set_stamp(&mut self, place: &(String, String), stamp_ms: u64) {
+        let (owner, topic) = place;
+        let description = self.owners.get_mut(owner).and_then(|holding| {
+            holding.devices.get_mut(&holding.places.get(topic)?.0)?.descriptions.get_mut(topic)
+        });
+        if let Some(description) = description {
+            description.stamp_ms = stamp_ms;
+            self.unsaved.insert(place.clone());
+        }
     }
 
     /// Removes all descriptions of a device, and returns them.
@@ -311,6 +326,7 @@ impl Catalog {
         let topic = parts.next()?.ok()?;
         self.insert(owner, topic, minicbor::decode(value).ok()?).ok()?;
         self.unsaved.clear();
+        self.unstamped.clear();
         Some(())
     }
 
@@ -380,6 +396,7 @@ impl Catalog {
         self.stale.extend(stale.into_iter().map(|id| (owner.to_owned(), id)));
         if owner != UNKNOWN {
             self.unsaved.insert((owner.to_owned(), topic.to_owned()));
+            self.unstamped.insert((owner.to_owned(), topic.to_owned()));
         }
     }
 }

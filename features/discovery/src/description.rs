@@ -53,6 +53,9 @@ pub(crate) struct Description {
     pub login: Login,
     #[n(10)]
     pub is_retained: bool,
+    /// Orders the versions of this description among members.
+    #[cbor(n(11), default)]
+    pub stamp_ms: u64,
 }
 
 /// A topic with data, at most one value in it, and the topics that say whether this value is available.

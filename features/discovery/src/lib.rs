@@ -23,7 +23,7 @@ pub use catalog::{
 };
 pub use conventions::{RETAINED_FILTERS, is_description, sparkplug::payload as sparkplug};
 pub use description::{Field, Login};
-pub use listener::{Host, Listener, Message};
+pub use listener::{Host, Listener, Message, SHARED_REMOVALS_MAX};
 pub use names::{Mode, Options};
 pub use presets::Preset;
 pub use watches::TopicWatch;

@@ -3,6 +3,7 @@
 
 mod gateways;
 mod intake;
+mod sharing;
 mod timers;
 mod updates;
 mod views;
@@ -14,6 +15,7 @@ use outpost_health::readings::{Meaning, mended};
 use outpost_health::{Health, Id, Kind, Opened, Published, Values};
 use serde_json::Value;
 
+pub use self::sharing::SHARED_REMOVALS_MAX;
 use self::watched::{add_watched, hear_watched, hear_will};
 use crate::catalog::{Catalog, Key, UNKNOWN};
 use crate::description::Description;
@@ -66,6 +68,7 @@ pub struct Listener {
     pub(crate) has_new_topics: bool,
     /// Each device with a timer, by its [`crate::device::Device::wake_ms`].
     pub(crate) waking: BTreeSet<(u64, Key)>,
+    sharing: sharing::Sharing,
 }
 
 impl Listener {

@@ -31,6 +31,8 @@ pub struct Options {
     pub prefix: String,
     /// Every client may use every topic, so the first publisher for a device becomes the owner of its retained description.
     pub is_open: bool,
+    /// The node is a member of the pool, whose members have the same descriptions.
+    pub is_shared: bool,
     /// `firmware.tasmota_topic`
     pub tasmota_topic: Option<String>,
 }
@@ -127,6 +129,7 @@ impl Listener {
             };
             let is_gone = health.named(name).is_some_and(|thing| {
                 thing.is_heard_once()
+                    && !thing.is_remote()
                     && !thing.about().is_parent
                     && !thing.profile().is_watched
                     && thing.silent_s().unwrap_or(thing.since_s()) > PASSING_S

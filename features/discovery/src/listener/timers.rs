@@ -18,6 +18,7 @@ impl Listener {
         for ((owner, topic), _) in ended.collect::<Vec<_>>() {
             self.catalog.remove(&owner, &topic);
         }
+        self.stamp_changes(health.time_at(now_ms).wall_ms);
         while self.waking.first().is_some_and(|(wake_ms, _)| *wake_ms <= now_ms)
             && let Some((_, key)) = self.waking.pop_first()
         {

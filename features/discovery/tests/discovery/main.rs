@@ -8,6 +8,7 @@ mod house;
 mod node;
 mod owners;
 mod payloads;
+mod pool;
 mod residents;
 mod times;
 mod values;

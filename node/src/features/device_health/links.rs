@@ -36,6 +36,8 @@ pub(super) enum Question {
     Writes(Vec<SiteWrites>),
     /// For each name: the filters on which its data come.
     Topics(Vec<String>),
+    /// Changes of descriptions, from another member of the pool.
+    Described(String),
 }
 
 impl Supervisor {
@@ -85,6 +87,7 @@ impl LinkPart for Supervisor {
         }
         health.handle_link(&peer.name, true);
         self.links.lock().insert(peer.id, link.clone());
+        self.sharing.handle_link(peer);
         self.things.wake();
     }
 
@@ -150,6 +153,9 @@ impl Responder for Supervisor {
                 Ok(Question::Writes(asked)) => json!(self.sites_have(asked).await),
                 Ok(Question::Topics(names)) => {
                     names.iter().map(|name| json!(self.own_topics(name))).collect()
+                }
+                Ok(Question::Described(page)) => {
+                    json!(self.take_descriptions(&page).map(|()| true))
                 }
                 Err(_) => Value::Null,
             }

@@ -96,7 +96,10 @@ impl Supervisor {
         let prefix = if self.leaves.is_leaf() { format!("{}:", self.name) } else { String::new() };
         let is_open = self.gate.allows_all();
         let tasmota_topic = config.firmware.tasmota_topic.clone();
-        listener.configure(&Options { mode, prefix, is_open, tasmota_topic }, &watches.of_topics());
+        let is_in_pool = config.cluster.as_ref().is_some_and(|it| it.advertise.is_some());
+        let is_shared = is_in_pool && !self.leaves.is_leaf() && mode != Mode::Off;
+        let options = Options { mode, prefix, is_open, is_shared, tasmota_topic };
+        listener.configure(&options, &watches.of_topics());
     }
 
     /// Returns whether the shard must collect other topics.

@@ -33,6 +33,7 @@ mod removals;
 mod rounds;
 mod routes;
 mod shadows;
+mod shared_descriptions;
 mod stored_watches;
 mod topics;
 mod values;
@@ -110,6 +111,7 @@ struct Supervisor {
     unread_leaves: leaves::Unread,
     listings: listings::Listings,
     reading: shadows::Reading,
+    sharing: shared_descriptions::Sharing,
     writer: writer::Writer,
     fleet_writes: Semaphore,
     round_ended: Notify,
@@ -158,6 +160,7 @@ impl DeviceHealthFeature {
             unread_leaves: leaves::Unread::following(node.registry, node.things),
             listings: listings::Listings::default(),
             reading: shadows::Reading::default(),
+            sharing: shared_descriptions::Sharing::default(),
             writer: writer::Writer::default(),
             fleet_writes: Semaphore::new(fleet_update::FLEET_WRITES_MAX),
             round_ended: Notify::new(),
@@ -215,6 +218,7 @@ impl Feature for DeviceHealthFeature {
                     supervisor.write_batches(),
                     supervisor.follow_leaves(),
                     supervisor.follow_retained(),
+                    supervisor.share_descriptions(),
                     supervisor.send_watches_down(),
                     supervisor.trim_ended_alarms(),
                 );

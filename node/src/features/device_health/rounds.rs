@@ -246,6 +246,7 @@ impl Supervisor {
         health.handle_timeout();
         self.writer.take_batch(health, listener);
         self.send_frames(health);
+        self.sharing.handle_round(listener.last_change());
         rounds.log_limits(health, listener, now_ms);
         let recheck_ms = if is_deaf { now_ms + 1_000 } else { rounds.save_ms };
         let due = [health.poll_timeout(), listener.poll_timeout()].into_iter().flatten();
