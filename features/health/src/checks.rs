@@ -6,6 +6,7 @@ use std::time::Duration;
 use minicbor::{Decode, Encode};
 use outpost_model::node_time::{Observed, whole_ms};
 
+use crate::own_checks::OF_VALUE;
 use crate::relapses::{Relapses, Setback};
 use crate::{Cause, Health, Id, Ms, Thing, Trouble, UNAVAILABLE, duration, glob_matches};
 
@@ -65,6 +66,21 @@ pub(crate) enum Blindness {
     /// The check has run, and has only a note.
     #[n(2)]
     Passing,
+}
+
+/// A check that has been unable to run, for the next judge of its device.
+#[derive(Debug, Clone, Encode, Decode)]
+pub(crate) struct BlindCheck {
+    #[n(0)]
+    key: u32,
+    #[n(1)]
+    name: String,
+    #[n(2)]
+    blind_spot: String,
+    #[n(3)]
+    blindness: Blindness,
+    #[n(4)]
+    passed_ms: u64,
 }
 
 /// How the checks of a device have changed since its last event.
@@ -363,10 +379,11 @@ impl Health {
         let mut checks = self.checks.remove(&id).unwrap_or_default();
         let is_replaced = |name: &str| results.iter().any(|it| glob_matches(&it.name, name));
         let is_awaited = |it: &&Check| {
-            let is_flag = it.is_built_in && Trouble::WORDS.contains(&&*it.name);
+            // The values of these checks may come with a later message, or from the former judge.
+            let is_of_value = Trouble::WORDS.contains(&&*it.name) || it.name.starts_with(OF_VALUE);
             it.is_reported
                 && (self.settings.check_keys.contains(&it.key)
-                    || (is_flag && !is_replaced(&it.name)))
+                    || (it.is_built_in && is_of_value && !is_replaced(&it.name)))
         };
         let mut keys: Vec<u32> = checks.iter().filter(is_awaited).map(|check| check.key).collect();
         results.retain(|result| result.outcome != Outcome::Off);
@@ -455,6 +472,11 @@ impl Health {
         self.view(id).checks().any(|check| check.key == key && check.is_open())
     }
 
+    /// Whether only the former judge has a result for this check.
+    pub(crate) fn has_reported_check(&self, id: Id, key: u32) -> bool {
+        self.view(id).checks().any(|check| check.key == key && check.is_reported)
+    }
+
     /// The failing checks of a device, for the node to which it may move.
     pub(crate) fn reported_checks(&self, id: Id) -> Vec<Check> {
         let failing = self.view(id).checks().filter(|check| check.fails());
@@ -522,6 +544,42 @@ impl Health {
                 let values = cut(&values);
                 check.held = Some(Held { since_date_ms: None, hold_ms, values, since }.into());
             }
+        }
+        self.keep_checks(id, checks);
+    }
+
+    pub(crate) fn blind_checks_to_move(&self, id: Id) -> Vec<BlindCheck> {
+        let now = self.observed(self.now);
+        let blind = |check: &Check| {
+            Some(BlindCheck {
+                key: check.key,
+                name: check.name.clone(),
+                blindness: check.blindness()?,
+                blind_spot: check.blind_spot.clone()?,
+                passed_ms: check.blind_since.map_or(0, |since| whole_ms(now - since.min(now))),
+            })
+        };
+        self.view(id).checks().filter_map(blind).take(REPORTED_CHECKS).collect()
+    }
+
+    /// The time of grace goes on, unless a message has come here with the values.
+    pub(crate) fn continue_blindness(&mut self, id: Id, all: Vec<BlindCheck>, has_message: bool) {
+        let now = self.observed(self.now);
+        let mut checks = self.checks.remove(&id).unwrap_or_default();
+        for BlindCheck { key, name, blind_spot, blindness, passed_ms } in
+            all.into_iter().take(REPORTED_CHECKS)
+        {
+            if !has_message && checks.iter().all(|check| check.key != key) {
+                checks.push(Check::new(key));
+            }
+            let is_blind = |check: &&mut Check| {
+                check.key == key && (!has_message || check.blindness().is_some())
+            };
+            let Some(check) = checks.iter_mut().find(is_blind) else { continue };
+            check.name = cut(&name);
+            check.blind_spot = Some(cut(&blind_spot));
+            check.blindness = Some(blindness);
+            check.blind_since = Some(now - Duration::from_millis(passed_ms.min(now.ms())));
         }
         self.keep_checks(id, checks);
     }

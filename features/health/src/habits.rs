@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use crate::absences::Absences;
-use crate::checks::RunningHold;
+use crate::checks::{BlindCheck, RunningHold};
 use crate::entry::{SLEEPER, STEADY, UNHEARD};
 use crate::mirror::{age, time_of};
+use crate::moved_values::MovedValues;
 use crate::pace::Pace;
 use crate::sessions::SAME_REPORT_MS;
 use crate::{Health, Id, Kind, Limit, Ms, NEVER, Second};
@@ -40,6 +41,10 @@ pub(crate) struct Habit {
     absences: Option<Absences>,
     #[n(6)]
     holds: Vec<RunningHold>,
+    #[n(7)]
+    values: Option<MovedValues>,
+    #[cbor(n(8), default)]
+    blind_checks: Vec<BlindCheck>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
@@ -108,6 +113,8 @@ impl Health {
                 is_sleeper: entry.is(SLEEPER),
                 absences: self.absences.get(&id).map(Absences::lasting),
                 holds: self.take_running_holds(id),
+                values: self.values_to_move(id),
+                blind_checks: self.blind_checks_to_move(id),
             };
             self.tell_habit(&habit);
         }
@@ -225,6 +232,10 @@ impl Health {
             self.absences.entry(id).or_insert_with(|| absences.lasting());
         }
         self.continue_holds(id, habit.holds, own_heard.is_some());
+        self.continue_blindness(id, habit.blind_checks, own_heard.is_some());
+        if let Some(values) = habit.values {
+            self.continue_values(id, values, came, own_heard);
+        }
         self.note_learned(id);
     }
 }

@@ -36,6 +36,7 @@ mod margins;
 mod marks;
 mod member_alarms;
 mod mirror;
+mod moved_values;
 mod node_timers;
 mod open_alarms;
 mod orphans;

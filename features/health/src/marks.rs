@@ -114,7 +114,7 @@ pub(crate) struct Mark {
     #[cbor(skip)]
     pub at: Second,
     #[cbor(skip)]
-    missed_at: Second,
+    pub missed_at: Second,
     #[n(1)]
     period_s: u32,
     /// The time for which the value has kept its period.
@@ -244,6 +244,38 @@ impl Mark {
         }
         self.state = Last::Failed;
         self.set(RESTORED, false);
+    }
+
+    /// Goes on with the reading that another mark has, from a message at `heard`. Returns whether that reading replaces the value.
+    pub fn follow_with(
+        &mut self,
+        later: &Self,
+        value: &Value,
+        heard: Option<Second>,
+        steady_after_ms: Ms,
+    ) -> bool {
+        // Only this mark knows that a word is no reading.
+        let is_flawed = self.is_regular_number() && !later.has_number();
+        self.expect = later.expect;
+        self.trouble = later.trouble;
+        self.topic = later.topic;
+        match later.state {
+            Last::Good if !is_flawed => {
+                self.take_good(
+                    value,
+                    (later.at != Second::NEVER).then_some(later.at),
+                    steady_after_ms,
+                );
+                self.flags = later.flags | (self.flags & REGULAR);
+                return true;
+            }
+            Last::Stale => self.take_stale(),
+            Last::Good | Last::Failed => {
+                self.take_failed(heard);
+                heard.into_iter().for_each(|at| _ = self.take_absence(at));
+            }
+        }
+        false
     }
 
     pub fn take_stale(&mut self) {

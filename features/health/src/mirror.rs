@@ -24,7 +24,7 @@ use crate::{Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State,
 /// Reports in one frame, and devices in one notice.
 pub(crate) const FRAME_REPORTS: usize = 250;
 
-/// Habits in one frame. A habit has up to 8 kB.
+/// Habits in one frame. A habit has up to 8 kB, beside the values of its device and their marks.
 const FRAME_HABITS: usize = 16;
 
 /// Devices that have left this node and are remembered for peers that catch up. Beyond that, peers get all reports again.

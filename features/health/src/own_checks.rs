@@ -52,6 +52,10 @@ impl Health {
         };
         // A check that has failed must pass, or else its alarm would end as that of a removed check.
         let mut marks = self.named_marks(id, VALUE_CHECKS, &|it| self.has_open_check(id, it.key));
+        // The first word at this node may stand in for a number. The former judge knows, and its habit is on the way.
+        marks.retain(|(_, mark, _)| {
+            mark.has_number() || mark.has_period() || !self.has_reported_check(id, mark.key)
+        });
         let is_new = |mark: &Mark| is_lacking(mark) && !self.has_open_check(id, mark.key);
         marks.extend(self.named_marks(id, VALUE_CHECKS - marks.len(), &is_new));
         let result = |(name, mark, _): (String, Mark, _)| {

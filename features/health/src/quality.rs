@@ -417,7 +417,7 @@ pub(crate) fn each_value(values: &Map<String, Value>, visit: Visit<'_>) {
 }
 
 /// Also visits the objects with one of the sorted keys `whole`.
-fn each_value_mut(
+pub(crate) fn each_value_mut(
     all: &mut Map<String, Value>,
     above: u32,
     whole: &[u32],

@@ -1,6 +1,8 @@
 //! Devices behind a load balancer, which gives each connection to any member.
 
-use outpost_health::{CheckResult, Ending, Outcome, Profile, Sample, State, Trouble};
+use outpost_health::{
+    CheckResult, Ending, Guard, GuardCheck, Outcome, Place, Profile, Sample, State, Trouble,
+};
 use outpost_model::{Quality, Reading};
 
 use crate::node::{NONE, Node, STEP_MS};
@@ -76,6 +78,76 @@ fn the_values_of_an_earlier_visit_are_not_judged_again() {
     }
     let state = pool.0[0].publish("flood", "flood", r#"{"t":12}"#).unwrap();
     assert_eq!(state["reported"], serde_json::json!({ "t": 12 }));
+}
+
+#[test]
+fn a_probe_that_vanishes_has_the_alarms_that_one_node_raises() {
+    for (lost, is_message_first) in [("", false), ("", true), (r#","t":"error""#, true)] {
+        let alarms = |order: &[usize]| {
+            let mut pool = Pool::new();
+            for (visit, member) in order.iter().cycle().take(40).enumerate() {
+                pool.0[*member].connect("room");
+                pool.wait(u64::from(!is_message_first));
+                let probe = if (20..32).contains(&visit) {
+                    lost.to_owned()
+                } else {
+                    format!(r#","t":{visit}"#)
+                };
+                let node = &mut pool.0[*member];
+                node.publish("room", "room", &format!(r#"{{"h":{visit}{probe}}}"#));
+                let id = node.id("room");
+                node.health.handle_checks(id, Vec::new());
+                pool.wait(1);
+                let node = &mut pool.0[*member];
+                node.health
+                    .take_unchecked()
+                    .iter()
+                    .for_each(|(id, _)| node.health.handle_checks(*id, Vec::new()));
+                node.close("room", Ending::Clean);
+                pool.wait(99 - u64::from(!is_message_first));
+            }
+            let mut alarms = pool.alarms();
+            alarms.retain(|alarm| !alarm.contains('#'));
+            alarms.sort();
+            alarms
+        };
+        assert_eq!(alarms(&[0]), ["room degraded check", "room ok"]);
+        assert_eq!(alarms(&ORDER), alarms(&[0]), "{lost} {is_message_first}");
+    }
+}
+
+#[test]
+fn a_mistyped_check_is_named_from_the_same_visit_on_as_at_one_node() {
+    let check = GuardCheck { key: 1, name: "cold".into(), paths: vec!["temp".into()] };
+    let guards = [Guard {
+        key: 9,
+        is_selective: true,
+        has_match: true,
+        checks: vec![check],
+        ..Guard::default()
+    }];
+    let named = |order: &[usize]| {
+        let mut pool = Pool::new();
+        let mut visit = |member: &usize| {
+            let node = &mut pool.0[*member];
+            node.set_profile("room", Profile { checks: vec![0], ..Profile::default() });
+            node.connect("room");
+            node.publish("room", "room", r#"{"t":4}"#);
+            let (id, outcome) = (node.id("room"), Outcome::Unread("reported.temp".into()));
+            node.health.handle_checks(
+                id,
+                vec![CheckResult { key: 1, name: "cold".into(), outcome, hold_ms: 0 }],
+            );
+            pool.wait(1);
+            let failed = pool.0[*member].health.survey_guards(&guards, Place::Member);
+            pool.0[*member].close("room", Ending::Clean);
+            pool.wait(99);
+            failed.iter().any(|it| it.device.is_some())
+        };
+        order.iter().cycle().take(50).map(&mut visit).collect::<Vec<bool>>()
+    };
+    assert_eq!(named(&[0]).last(), Some(&true));
+    assert_eq!(named(&ORDER), named(&[0]));
 }
 
 #[test]
