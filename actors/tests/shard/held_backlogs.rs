@@ -168,6 +168,24 @@ fn a_taken_message_that_a_slow_client_still_lacks_counts_as_dropped() {
 }
 
 #[test]
+fn a_taken_message_that_an_absent_client_lacks_counts_as_dropped() {
+    let mut world = paged(2, |config| config.outbox_messages_max = 30);
+    for (name, filter) in [("quick", "t/a"), ("late", "t/a"), ("absent", "t/b")] {
+        subscriber(&mut world, CLOUD, name, filter);
+    }
+    world.take_down(CLOUD);
+    publish_at(&mut world, SITE, "t/a", (1, 30));
+    world.forget_at(&[SITE], CLOUD);
+    let quick = subscriber(&mut world, SITE, "quick", "t/a");
+    assert_eq!(read(&mut world, quick), numbers(1, 30));
+    publish_at(&mut world, SITE, "t/b", (1, 25));
+    world.pass(1_000);
+    let late = subscriber(&mut world, SITE, "late", "t/a");
+    assert_eq!(read(&mut world, late), numbers(26, 30));
+    assert_eq!(world.shard(SITE).ledger().dropped[DropReason::OutboxFull as usize], 25);
+}
+
+#[test]
 fn a_start_reads_no_held_message() {
     let mut world = with_backlog(|_| {});
     world.forget_at(&[SITE], CLOUD);

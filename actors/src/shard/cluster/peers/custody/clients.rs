@@ -6,14 +6,19 @@
 use outpost_membership::interest::{PEER_FILTERS_MAX, PeerInterest};
 use outpost_membership::takeover::expected_from;
 use outpost_model::NodeId;
+use outpost_model::topic::pattern_matches;
 use outpost_store::Space;
 
 use super::stores::{CLIENT, row_key};
+use crate::ledger::DropReason;
 use crate::shard::cluster::takeover::directory::SESSION;
 use crate::shard::{Directory, Peers, Shard, ShardJournal};
 
 /// Filters of a former store above which a further one is widened to its first level.
 const EXACT_FILTERS: usize = PEER_FILTERS_MAX - 1_024;
+
+/// With more absent clients, each dropped message counts as missed. A search of their filters would hold up the data thread.
+const SEARCHED_CLIENTS: usize = 16;
 
 impl Peers {
     /// The nodes whose lost stores had a session of this client, which has not requested its messages yet.
@@ -82,6 +87,21 @@ impl Directory<'_> {
 }
 
 impl Shard {
+    /// Counts each dropped message that another receiver had taken, once, if a client that has not come back has a filter for it.
+    pub(super) fn count_missed_by_absent(&mut self, node: NodeId) {
+        let Some(former) = self.peers.custody.former.get_mut(&node) else { return };
+        let mut dropped = std::mem::take(&mut former.dropped_taken);
+        if former.clients.len() <= SEARCHED_CLIENTS {
+            dropped.retain(|(seq, topic)| {
+                former.clients.iter().any(|(client_id, after)| {
+                    let filters = self.cluster_state.durable_filters_of(client_id, &self.config);
+                    seq > after && filters.iter().any(|filter| pattern_matches(filter, topic))
+                })
+            });
+        }
+        self.ledger.drop_unqueued(DropReason::OutboxFull, dropped.len() as u64);
+    }
+
     /// Makes a former store collect for these clients, by the filters of their entries. The store may not have announced the
     /// filters of a session that was on its way there.
     pub(super) fn add_clients(&mut self, id: NodeId, clients: Vec<String>) {

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytestring::ByteString;
 use outpost_membership::interest::PeerInterest;
 use outpost_membership::{EVENT_SHARES_MAX, EventTarget, Interest, PeerFrame, TopicId};
 use outpost_model::{Message, NodeId, Now, QoS};
@@ -53,6 +54,8 @@ pub(super) struct FormerStore {
     pub(super) contents: Contents,
     /// No taken message has a lower number.
     pub(super) taken_from: u64,
+    /// The numbers and topics of taken messages that were dropped since the last step. Absent clients may have lacked them.
+    pub(super) dropped_taken: Vec<(u64, ByteString)>,
     /// For a replaced gateway: the messages up to this number that its devices want have left.
     pub(super) offered: u64,
     /// The search for further ones, and the number up to which it goes.
@@ -339,9 +342,11 @@ impl Outboxes<'_> {
     }
 
     /// Drops a held message to make room. Counts one drop for each client that is being served and still lacks the message, even if
-    /// another client has taken it.
+    /// another client has taken it. The next step counts the clients that have not come back.
     fn drop_held(&mut self, node: NodeId, owed: &Owed) {
-        if self.peers.custody.heirs.requesting(node).next().is_some() {
+        let custody = &self.peers.custody;
+        let may_be_missed = owed.is_taken && !custody.former[&node].clients.is_empty();
+        if may_be_missed || custody.heirs.requesting(node).next().is_some() {
             match self.read_held(node, owed.seq) {
                 Ok(None) => return,
                 Ok(Some((_, message))) => {
@@ -350,6 +355,8 @@ impl Outboxes<'_> {
                         let awaiting = custody.heirs.count_awaiting(node, &message);
                         let further = awaiting.saturating_sub((!owed.is_taken).into());
                         self.ledger.drop_unqueued(DropReason::OutboxFull, further);
+                        let dropped = &mut self.peers.former_mut(node, self.now).dropped_taken;
+                        dropped.extend(may_be_missed.then(|| (owed.seq, message.topic.clone())));
                     }
                 }
                 Err(_) => {}

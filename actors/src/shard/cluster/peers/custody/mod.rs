@@ -278,6 +278,7 @@ impl Shard {
             self.hand_over_stranded(node);
         }
         for node in self.peers.custody.former.keys().copied().collect::<Vec<_>>() {
+            self.count_missed_by_absent(node);
             if let Err(after_ms) = self.continue_former(node) {
                 self.peers.wake_custody(after_ms, self.now);
             }
