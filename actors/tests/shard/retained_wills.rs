@@ -101,6 +101,53 @@ fn a_sink_and_a_share_group_get_the_status_after_a_late_will_and_no_repeat_witho
 }
 
 #[test]
+fn the_last_event_of_a_client_that_has_moved_during_a_cut_is_a_connect() {
+    // The first connection is lost before the move, during the cut, or not at all.
+    for (is_cut, lost_at, repeats) in
+        [(true, 0, 0), (true, 1, 1), (true, 2, 1), (false, 0, 0), (false, 2, 0)]
+    {
+        for connect in [fleeting, v5] {
+            let mut world = World::with(3, |_| {});
+            world.mesh();
+            let filters = ["connected", "disconnected"]
+                .map(|it| TopicFilter::new(format!("$events/client_{it}")).unwrap());
+            let spec = FeedSpec { filters: filters.to_vec(), ..FeedSpec::default() };
+            let now = world.now();
+            world.shard_mut(0).open_feed("sink/db", &spec, now);
+            let first = world.connect_to(0, connect("lamp"));
+            world.pass(1_000);
+            world.sync();
+            if is_cut {
+                isolate(&mut world, 0);
+            }
+            if lost_at == 0 {
+                lose(&mut world, first);
+                world.pass(2_000);
+            }
+            world.connect_to(1, connect("lamp"));
+            if lost_at == 1 {
+                lose(&mut world, first);
+            }
+            world.pass(300);
+            world.sync();
+            world.pass(3_000);
+            if is_cut {
+                link(&mut world, [(0, 1), (0, 2)]);
+            }
+            world.pass(1_000);
+            world.sync();
+            let entries = world.shard_mut(0).read_feed("sink/db", 0, 9, usize::MAX).unwrap();
+            let topics: Vec<_> = entries
+                .iter()
+                .map(|entry| &entry.message.topic["$events/client_".len()..])
+                .collect();
+            let expected = &["connected", "disconnected", "connected"][..2 + repeats];
+            assert_eq!(topics, expected, "{is_cut} {lost_at} {}", connect("lamp").clean_start);
+        }
+    }
+}
+
+#[test]
 fn the_mark_of_a_will_survives_restarts_and_a_third_node() {
     let mut world = World::with(3, |_| {});
     world.mesh();

@@ -150,6 +150,30 @@ impl Shard {
             "disconnected",
             || json!({ "clientInitiatedDisconnect": emqx == "normal", "disconnectReason": aws }),
         );
+        let of_aws =
+            || format!("{AWS_EVENTS}presence/disconnected/{}", self.sessions[session].client_id);
+        if emqx != "normal"
+            && (self.feeds.watched.disconnects || !self.readers_of(&of_aws()).is_empty())
+        {
+            self.cluster().note_raised_end(session);
+        }
+    }
+
+    /// Repeats the connect of a client at another node. This node knows only its user and its time.
+    pub(crate) fn raise_still_connected(
+        &mut self,
+        client_id: &str,
+        user: Option<&str>,
+        since_ms: u64,
+    ) {
+        self.raise(CONNECTED, None, |_| {
+            json!({
+                "event": "client.connected", "clientid": client_id, "username": user, "connected_at": since_ms, "repeated": true,
+            })
+        });
+        self.raise(&format!("{AWS_EVENTS}presence/connected/{client_id}"), None, |_| {
+            json!({ "clientId": client_id, "eventType": "connected", "principalIdentifier": user, "repeated": true })
+        });
     }
 
     /// The filters of one SUBSCRIBE that were granted, or those that one UNSUBSCRIBE has removed.

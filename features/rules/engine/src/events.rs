@@ -14,7 +14,7 @@ const MESSAGE: &str =
     "id clientid username peerhost peername topic qos payload flags pub_props publish_received_at";
 
 const COLUMNS: [(&str, [&str; 2]); 18] = [
-    ("client_connected", [CONNECT, "is_bridge mountpoint receive_maximum client_attrs"]),
+    ("client_connected", [CONNECT, "is_bridge mountpoint receive_maximum client_attrs repeated"]),
     ("client_connack", [CONNECT, "reason_code"]),
     (
         "client_disconnected",

@@ -68,6 +68,11 @@ impl Cluster<&mut Shard> {
         self.0.presence.note_last_packet(session, conn, &self.0.connections);
     }
 
+    /// Rules or sinks have got the end of a lost connection. Its client may be connected at another node already.
+    pub(crate) fn note_raised_end(self, session: SessionId) {
+        self.0.follow_raised_end(session);
+    }
+
     /// The node begins to stop. Retained readings that wait for a later sync go to the other nodes now.
     pub(crate) fn note_stopping(self) {
         self.0.pass_readings_on();

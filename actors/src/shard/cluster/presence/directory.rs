@@ -43,7 +43,7 @@ pub(crate) struct ConnectionRecord {
     pub(super) will: Option<WillRecord>,
     /// The CONNACK waits for the node of the earlier connection. Otherwise the client may have published already.
     #[n(6)]
-    is_before_connack: bool,
+    pub(super) is_before_connack: bool,
     /// The time of the CONNECT, as a claim has it. `None`: the entry was written later, or by an earlier release.
     #[n(7)]
     pub(crate) connected_ms: Option<u64>,

@@ -8,6 +8,7 @@
 //! [`outpost_membership::presence`] has the decisions.
 
 pub(crate) mod directory;
+pub(crate) mod late_events;
 pub(crate) mod late_wills;
 pub(crate) mod predecessor;
 pub(crate) mod waking;
@@ -35,6 +36,7 @@ pub(crate) struct Presences {
     /// The store is from a backup, and no peer has sent all its cluster state since.
     pub(crate) is_backup_unchecked: bool,
     held: HeldWills,
+    raised_ends: late_events::RaisedEnds,
     rivals: Rivals,
     wills_skipped: u64,
     waking: Option<waking::Waking>,

@@ -383,6 +383,7 @@ impl Shard {
         self.departure_changed(key);
         self.takeover.pending.recheck();
         if let Some(client_id) = key.strip_prefix(CONNECTION) {
+            self.correct_raised_end(client_id);
             if let Some(session) = self.announcer().connection_changed(client_id, before) {
                 self.close_session(session, "the client has connected to another node");
                 self.announcer().note_replaced(session);
