@@ -1,7 +1,7 @@
 //! A client moves on before its last move has ended, or its session stands behind a backlog. No node or link fails.
 
 use outpost_membership::{Lane, PeerFrame};
-use outpost_mqtt::packet::{Connect, Publish, ReasonCode};
+use outpost_mqtt::packet::{Connect, Publish};
 
 use crate::handover::stop;
 use crate::lost_nodes::{publish_at, read, subscriber};
@@ -204,34 +204,32 @@ fn a_move_that_a_member_does_not_confirm_is_counted_and_logged() {
 }
 
 #[test]
-fn a_connect_waits_for_a_backlog_that_moves_but_not_for_ever() {
-    for (backlog_s, nodes) in [(10, &[1][..]), (10, &[1, 1]), (10, &[1, 2]), (40, &[1])] {
+fn a_client_whose_session_stands_behind_a_backlog_is_served_after_the_short_waits() {
+    for (backlog_s, is_present) in [(2, true), (40, false)] {
         let mut world = with_backlog((0, 1), backlog_s);
         publish_at(&mut world, 0, "t", (1, 3));
-        let mut client = world.start_connect(nodes[0], patient("c"));
-        for second in 1..=backlog_s {
-            pass_backlog(&mut world, second);
-            if let (5, Some(node)) = (second, nodes.get(1)) {
-                world.cut(client);
-                client = world.start_connect(*node, patient("c"));
-            }
-            if !world.is_open(client) {
-                assert_eq!(world.connack(client).unwrap().reason, ReasonCode::ServerBusy);
-                assert!(world.shard(1).stats().connects_behind_backlog > 0);
-                assert!(world.logs.iter().any(|line| line.contains("BUSY_WAIT_MS_MAX")));
-                client = world.start_connect(1, patient("c"));
-            }
+        let client = world.start_connect(1, patient("c"));
+        (1..=backlog_s.min(5)).for_each(|second| pass_backlog(&mut world, second));
+        if is_present {
+            world.release_events();
         }
-        world.release_events();
-        assert_eq!(world.connack(client).unwrap().session_present, backlog_s < 30, "{nodes:?}");
+        assert_eq!(world.connack(client).unwrap().session_present, is_present);
+        if !is_present {
+            world.subscribe(client, "t", 2);
+            publish_at(&mut world, 1, "t", (4, 4));
+            (6..=10).for_each(|second| pass_backlog(&mut world, second));
+            assert_eq!(world.drain(client), ["4"]);
+            assert!(world.shard(1).stats().moves_unordered > 0);
+            world.release_events();
+        }
         assert_eq!(world.drain(client), numbers(1, 3));
     }
 }
 
 #[test]
-fn a_parked_message_waits_for_a_backlog_that_moves_but_not_for_ever() {
+fn a_parked_message_waits_only_briefly_for_an_older_one_behind_a_backlog() {
     for (publisher, backlog_s, order) in
-        [(2, 10, ["1", "2"]), (1, 10, ["1", "2"]), (2, 40, ["2", "1"])]
+        [(2, 3, ["1", "2"]), (1, 3, ["1", "2"]), (2, 10, ["2", "1"]), (1, 10, ["2", "1"])]
     {
         let mut world = with_backlog((publisher, 0), backlog_s);
         publish_at(&mut world, publisher, "t", (1, 1));

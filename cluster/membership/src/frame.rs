@@ -95,7 +95,7 @@ pub enum PeerFrame {
     },
     /// The sender has sent all cluster state that it had when the link began.
     StateComplete,
-    /// A session that leaves the sender waits for a backlog, and that backlog moves.
+    /// Release 0.3 sends this while a session that leaves it waits for a backlog. It is ignored.
     MoveDelayed,
     /// Precedes the hello, and follows a new filter during a backlog.
     Gaps(crate::receipts::Gaps),

@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use outpost_model::{MessageId, NodeId};
 
-use crate::takeover::BACKLOG_WAIT_MS_MAX;
 use crate::topic_cursors::TopicId;
 
 /// Time that a new message for a moving session waits while no older message of its node arrives. Shorter: a slow disk or
@@ -32,8 +31,6 @@ pub struct Parking<T> {
     given_up: BTreeSet<NodeId>,
     /// The nodes that may have forwarded messages to an earlier node after the session had left that node.
     upstream: BTreeSet<NodeId>,
-    /// The time that the session may still wait for backlogs.
-    patience_ms: u64,
 }
 
 /// An earlier node of the session.
@@ -64,7 +61,6 @@ impl<T> Default for Parking<T> {
             due_ms: BTreeMap::new(),
             given_up: BTreeSet::new(),
             upstream: BTreeSet::new(),
-            patience_ms: 0,
         }
     }
 }
@@ -78,7 +74,6 @@ impl<T> Parking<T> {
     /// A move between linked nodes begins, in which only these nodes take part.
     pub fn begin_move(&mut self, nodes: &BTreeSet<NodeId>) {
         self.earlier.retain(|node, _| nodes.contains(node));
-        self.patience_ms = BACKLOG_WAIT_MS_MAX - PARKED_MS_MAX;
     }
 
     /// An earlier node may still get forwarded messages from these nodes.
@@ -112,16 +107,6 @@ impl<T> Parking<T> {
     /// Waits for no node any more.
     pub fn give_up(&mut self) {
         self.earlier.clear();
-    }
-
-    /// Puts the due timeouts off if the older messages may stand in a backlog that moves.
-    pub fn wait_for_backlog(&mut self, now_ms: u64, has_backlog: impl Fn(NodeId) -> bool) {
-        let is_behind = self.earlier_nodes().any(&has_backlog);
-        if is_behind || self.due_ms.keys().any(|node| has_backlog(*node)) {
-            let more_ms = self.patience_ms.min(PARKED_MS_MAX);
-            self.patience_ms -= more_ms;
-            self.due_ms.values_mut().for_each(|due_ms| *due_ms = (*due_ms).max(now_ms + more_ms));
-        }
     }
 
     /// Returns whether a message that was still waiting has lost its order.

@@ -14,10 +14,6 @@ use std::num::NonZeroU64;
 
 use outpost_model::NodeId;
 
-/// Time that a CONNECT or a new message waits for a session behind a backlog that moves. Shorter: more clients miss their sessions
-/// or the order; longer: a slow link keeps a moved client waiting as long. `outpost_mqtt_moves_unordered_total`
-pub const BACKLOG_WAIT_MS_MAX: u64 = 30_000;
-
 /// The claim on a client id. The node that wrote it is the owner.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SessionClaim {

@@ -134,11 +134,6 @@ impl Connections {
         true
     }
 
-    /// Extends the wait of a CONNECT for its session.
-    pub(crate) fn wait_until(&mut self, conn: ConnId, due_ms: u64) {
-        self.deadlines.set(conn.index, due_ms);
-    }
-
     /// The connection that a timer names.
     pub(crate) fn at(&self, index: u32) -> Option<ConnId> {
         Some(ConnId::new(index, self.slots.get(index as usize)?.generation))

@@ -55,7 +55,6 @@ impl ShardStats {
         meter.set("mqtt.sessions_arrived_total", self.sessions_arrived);
         meter.set("mqtt.moves_unordered_total", self.moves_unordered);
         meter.set("mqtt.claim_timeouts_total", self.claim_timeouts);
-        meter.set("mqtt.connects_behind_backlog_total", self.connects_behind_backlog);
         meter.set("mqtt.sessions_left_total", self.sessions_left);
         meter.set("mqtt.queued", self.queued);
         meter.set("mqtt.queued_ahead_total", self.queued_ahead);

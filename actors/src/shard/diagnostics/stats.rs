@@ -89,8 +89,6 @@ pub struct ShardStats {
     pub moves_unordered: u64,
     /// Moves that began before all linked members had confirmed their claim.
     pub claim_timeouts: u64,
-    /// CONNECTs that have stopped waiting for a session behind a backlog.
-    pub connects_behind_backlog: u64,
     /// Sessions that went to other nodes.
     pub sessions_left: u64,
     /// Sessions that migrate, and migrated ones with messages still forwarded by their former node.
@@ -278,7 +276,6 @@ impl Shard {
             sessions_arrived: self.takeover.arrived(),
             moves_unordered: self.takeover.unordered(),
             claim_timeouts: self.takeover.claim_timeouts(),
-            connects_behind_backlog: self.takeover.connects_behind_backlog(),
             sessions_left: self.takeover.left(),
             sessions_moving: self.takeover.migrating(),
             queued: self.sessions.iter().map(|(_, s)| s.waiting()).sum::<u64>()

@@ -380,8 +380,8 @@ impl Shard {
             }
             peer.record.events_seen = peer.record.events_seen.max(event.seq);
             let age_ms = self.now.wall_ms.saturating_sub(event.message.accepted_wall_ms);
-            if age_ms >= self.config.backlog_after_ms && peer.progress.handle_old_event(self.now) {
-                self.takeover.recheck();
+            if age_ms >= self.config.backlog_after_ms {
+                peer.progress.handle_old_event(self.now);
             }
         }
         let Some(link) = &mut peer.link else { return true };

@@ -419,7 +419,7 @@ impl Shard {
             PeerFrame::SharesBacklogs { is_stalled } => link.is_stalled = is_stalled,
             PeerFrame::Group(note) => self.peer_group_note(id, note),
             PeerFrame::Gaps(gaps) => link.gaps = gaps,
-            PeerFrame::MoveDelayed => peer.progress.handle_report(self.now),
+            PeerFrame::MoveDelayed => {}
             PeerFrame::StateComplete => {
                 self.presence.set_complete(id, true);
                 self.departures.handed_over.try_again();

@@ -439,7 +439,6 @@ impl Shard {
     /// Goes on with a leaving session after an acknowledgement, a barrier or a change of the directory. Ends the session when no
     /// node can send a message to this node alone.
     pub(crate) fn continue_leaving(&mut self, session: SessionId, barriers: &mut Asked) {
-        self.report_delay(session);
         if self.takeover.may_resume(session, &self.peers, &self.sessions, &self.config) {
             self.retry_leaving(session);
         }

@@ -32,8 +32,6 @@ pub(super) struct Migrations {
     pub(super) batches: BTreeMap<NodeId, Batch>,
     /// Bytes of the events that full queues have taken for the sake of a move, since all queues last had room.
     pub(super) overfill_bytes: usize,
-    /// Monotonic time of the last `MoveDelayed` frame.
-    pub(super) delay_reported_ms: Option<u64>,
     /// Sessions from this one on are to be checked.
     pub(super) recheck_from: Option<SessionId>,
     /// See [`Takeover::packet_ids`](super::Takeover::packet_ids).

@@ -120,13 +120,12 @@ impl Parkings {
     }
 
     /// Ends the waits whose time is over. Returns the sessions whose messages may lose their order.
-    fn handle_timeout(&mut self, peers: &Peers, now: Now) -> Vec<SessionId> {
+    fn handle_timeout(&mut self, now: Now) -> Vec<SessionId> {
         let mut late = Vec::new();
         let now_ms = now.mono_ms;
         if self.due_ms.take_if(|due_ms| *due_ms <= now_ms).is_some() {
             for (session, parking) in &mut self.all {
                 if parking.poll_timeout().is_some_and(|due_ms| due_ms <= now_ms) {
-                    parking.wait_for_backlog(now_ms, |node| peers.is_behind(node, now));
                     late.extend(parking.handle_timeout(now_ms).then_some(*session));
                     self.changed.insert(*session);
                 }
@@ -340,7 +339,7 @@ impl Shard {
 
     /// Queues the messages that need not wait any more, and asks earlier nodes about the others.
     pub(super) fn continue_parking(&mut self) {
-        for session in self.takeover.parkings.handle_timeout(&self.peers, self.now) {
+        for session in self.takeover.parkings.handle_timeout(self.now) {
             self.protocol_log().moved("unordered", session, None);
             let effect = "its earlier node is too slow, and older messages may follow newer ones";
             self.events.log_limit(

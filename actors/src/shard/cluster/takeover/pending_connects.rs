@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use outpost_membership::PeerFrame;
-use outpost_membership::takeover::BACKLOG_WAIT_MS_MAX;
 use outpost_model::{NodeId, Now, Role};
 use outpost_mqtt::packet::{Connect, ReasonCode};
 
@@ -14,11 +13,9 @@ use crate::record::PartKind;
 use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrations::{Asked, MigrationState};
-use crate::shard::cluster::takeover::progress::PROGRESS_MS;
 use crate::shard::cluster::takeover::turns::Turns;
 use crate::shard::connection::Connection;
 use crate::shard::connection::enter::Waited;
-use crate::shard::connection::reject::Cause;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{
     ClusterState, ConnId, LogLevel, Peers, Presences, Scheduler, Sessions, Shard, ShardConfig,
@@ -32,10 +29,6 @@ pub const TAKEOVER_WAIT_MS_MAX: u64 = 4_000;
 /// The part of that time in which a CONNECT waits for the move before it, for the links of a restarted node, or for the session directory on a new link.
 /// Shorter: more clients miss their sessions after a restart; longer: a node that starts without links serves them later.
 pub const DEFERRED_MS_MAX: u64 = 2_500;
-
-/// Time after which a CONNECT that waits for a backlog gets 0x89, so that its client tries again. Shorter: more attempts; longer: more
-/// clients give up without an answer. `outpost_mqtt_connects_behind_backlog_total`
-const BUSY_WAIT_MS_MAX: u64 = 8_000;
 
 /// Owners that wait for the answer "no session here", which is delayed while parts may still be coming to this node. Fewer:
 /// under load older messages may come after newer ones; more: memory for each.
@@ -55,8 +48,6 @@ pub(super) struct PendingConnects {
     pub(super) turns: Turns,
     /// `deferred` and `turns` are to be looked at.
     pub(super) is_due: bool,
-    /// CONNECTs that have reached [`BUSY_WAIT_MS_MAX`].
-    behind_backlog: u64,
 }
 
 impl PendingConnects {
@@ -117,11 +108,6 @@ impl Takeover {
     /// The moves that have begun although a member had not stored the claim in time.
     pub(crate) fn claim_timeouts(&self) -> u64 {
         self.pending.turns.timeouts
-    }
-
-    /// The CONNECTs that have reached [`BUSY_WAIT_MS_MAX`].
-    pub(crate) fn connects_behind_backlog(&self) -> u64 {
-        self.pending.behind_backlog
     }
 
     /// The nodes that an earlier CONNECT of this client waits for.
@@ -241,13 +227,9 @@ impl ClusterState {
         };
         let age_ms = claim.connected_ms.map_or(u64::MAX, |ms| ms.abs_diff(now.wall_ms));
         claim.from.retain(|node| {
-            let wait_ms = if peers.is_behind(*node, now) {
-                BACKLOG_WAIT_MS_MAX
-            } else {
-                TAKEOVER_WAIT_MS_MAX
+            let is_sending = |peer: &Peer| {
+                peer.has_new_link(now) || (age_ms < TAKEOVER_WAIT_MS_MAX && peer.shares_state())
             };
-            let is_sending =
-                |peer: &Peer| peer.has_new_link(now) || (age_ms < wait_ms && peer.shares_state());
             peers.get(*node).is_some_and(is_sending) && self.awaits_queue(client_id, *node, config)
         });
         claim.from
@@ -529,53 +511,11 @@ impl Shard {
         }
     }
 
-    /// Whether the session of a waiting CONNECT stands behind a backlog that moves, and may be waited for.
-    fn is_behind_backlog(&mut self, client_id: &str, waited_ms: u64) -> bool {
-        let Self { peers, cluster_state, config, now, .. } = self;
-        let Some((owner, claim)) = cluster_state.session_claim(client_id, config) else {
-            return false;
-        };
-        let sources = peers.sources_in_transit(client_id, cluster_state, config);
-        let is_delayed =
-            |node| peers.is_behind(if node == config.node { owner } else { node }, *now);
-        if !sources.into_iter().any(is_delayed) {
-            return false;
-        }
-        if waited_ms >= BUSY_WAIT_MS_MAX {
-            self.takeover.pending.behind_backlog += 1;
-            let effect = "its CONNECT waits no longer for its session, which stands behind a backlog. `outpost status` shows the backlogs";
-            self.events.log_limit("BUSY_WAIT_MS_MAX", Some(client_id), effect, *now);
-        }
-        let Some(ms) = claim.connected_ms else { return waited_ms < BUSY_WAIT_MS_MAX };
-        let claimed_ms = peers.get(owner).and_then(Peer::lead).map_or(ms, |lead| lead.to_ours(ms));
-        let has_time = claimed_ms.abs_diff(now.wall_ms) < BACKLOG_WAIT_MS_MAX;
-        if !has_time {
-            self.takeover.parkings.unordered += 1;
-            let effect = "its session follows behind a backlog between two nodes";
-            self.events.log_limit("BACKLOG_WAIT_MS_MAX", Some(client_id), effect, self.now);
-        }
-        has_time
-    }
-
-    /// Ends or extends the wait of a CONNECT whose time is over. Without a backlog that moves, the client is let in with what is
-    /// here.
+    /// Ends the wait of a CONNECT whose time is over. The client is let in with what is here, because a slow peer must not keep this
+    /// node from serving its devices.
     pub(crate) fn pending_connect_timeout(&mut self, conn: ConnId) {
         let waiting = self.connections.get(conn).and_then(Connection::pending_connect);
         let Some(client_id) = waiting.map(|connect| connect.client_id.clone()) else { return };
-        let opened_ms = self.connections.get(conn).map_or(0, |it| it.traffic().moments_ms().0);
-        let waited_ms = self.now.mono_ms.saturating_sub(opened_ms);
-        if self.is_behind_backlog(&client_id, waited_ms) {
-            if waited_ms < BUSY_WAIT_MS_MAX {
-                self.connections.wait_until(conn, self.now.mono_ms + PROGRESS_MS);
-            } else if let Some(connect) =
-                self.connections.get_mut(conn).and_then(Connection::take_awaiting_connect)
-            {
-                self.takeover.forget_pending_connect(conn);
-                let why = "its session is on its way behind a backlog; connect again";
-                self.reject(conn, &connect, Cause::Other(ReasonCode::ServerBusy, why));
-            }
-            return;
-        }
         if self.takeover.pending.deferred.get(&client_id).is_some_and(|it| it.conn == conn) {
             return self.resume_deferred(&client_id);
         }
@@ -586,6 +526,7 @@ impl Shard {
                 self.peers.name(node)
             );
             self.events.log(LogLevel::Warn, text);
+            self.takeover.parkings.unordered += 1;
         }
         self.complete_connect(&client_id);
     }
