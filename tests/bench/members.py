@@ -1,4 +1,4 @@
-"""A cluster on loopback whose members can be replaced, for tests/bench/sessions and tests/bench/upgrade."""
+"""A cluster on loopback whose members can be replaced, for tests/bench/sessions, second_copy and upgrade."""
 
 import re
 import shlex
@@ -19,9 +19,12 @@ PATIENCE_S = 600
 
 
 class Cluster:
-    def __init__(self, name: str, count: int, program: Path, settings: dict[str, object]) -> None:
+    def __init__(
+        self, name: str, count: int, program: Path, settings: dict[str, object], cluster_keys: dict[str, object] | None = None
+    ) -> None:
         self.name = name
         self.settings = settings
+        self.cluster_keys = cluster_keys or {}
         self.addresses = [f"127.0.0.1:{free_port(socket.SOCK_DGRAM)}" for _ in range(count)]
         outpost(program, "ca", "init", "--cluster", name, "--dir", name)
         for number in range(count):
@@ -36,7 +39,7 @@ class Cluster:
         cluster: dict[str, object] = {"name": self.name, "bind": own, "seeds": [other for other in self.addresses if other != own], **files}
         if number == 0:
             cluster["ca_key"] = FOLDER / self.name / "ca.key"
-        return Node(f"{self.name}{number}", {"cluster": cluster, **self.settings}, program)
+        return Node(f"{self.name}{number}", {"cluster": cluster | self.cluster_keys, **self.settings}, program)
 
     def restart(self, number: int, program: Path) -> None:
         self.nodes[number].process.stop(signal.SIGTERM)

@@ -62,6 +62,10 @@ impl Pool {
         Self(rows(table, OFFER_ROWS))
     }
 
+    pub fn contains(&self, member: &str) -> bool {
+        self.0.get(member).is_some_and(|offer| !offer.is_gone)
+    }
+
     /// Brings the row of this member up to date, and ends those of members that are gone. `own` is `None` outside the pool.
     pub fn review(
         &self,
