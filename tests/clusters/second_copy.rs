@@ -1,6 +1,7 @@
 //! A member loses its disk, and its copy at another member saves the messages that waited on it.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use serde_json::Value;
 
 use crate::clusters::drain::{run, shown};
 use crate::clusters::messages::{Member, Process, Site, linked, start, three};
+use crate::storage::full_disk::{fill, hold_disk_of};
 use crate::support::client::{Client, Options};
 use crate::support::outpost::{Finished, outpost};
 use crate::support::{http, until, until_after};
@@ -187,6 +189,60 @@ async fn sites_and_members_with_copies_off_neither_send_nor_keep() {
     stop(vec![a, b, c, d]).await;
 }
 
+#[e2e]
+async fn a_holder_that_has_missed_more_than_the_buffer_gets_the_whole_store_again() {
+    let site = Site::new();
+    let [a, b, c] = Box::pin(three(&site)).await;
+    let b = start(without_handover(b.stop().await)).await;
+    sleep_with_subscription(b.mqtt()).await;
+    current(&b, "c").await;
+    let holder = c.stop().await;
+    publish_large(&b, 0..200).await;
+    until("the buffer overflows", async || b.figure("copy", "overflows_total").await > 0).await;
+    let c = start(holder).await;
+    // These changes meet the pages of the new copy.
+    publish_large(&b, 200..250).await;
+    current(&b, "c").await;
+    let b = start(emptied(b.stop().await)).await;
+    receive_large(&b, 0..250).await;
+    stop(vec![a, b, c]).await;
+}
+
+#[e2e]
+async fn a_holder_gives_the_copy_up_for_its_own_messages_and_takes_it_again_when_it_has_room() {
+    let site = Site::new();
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_mount, disk) = hold_disk_of(folder.path(), 320).await;
+    let a = site.start("a", &[]).await;
+    let mut config = site.config("b", &[&a]);
+    config.node.data_dir = disk.join("data");
+    let b = start(config).await;
+    let absent = Client::connect(a.mqtt(), Options::v5("absent").kept(3_600)).await;
+    absent.subscribe("bulk", 1).await;
+    absent.disconnect().await;
+    let sender = Client::connect(a.mqtt(), Options::v5("bulk")).await;
+    for _ in 0..300 {
+        sender.publish("bulk", &noise(), 1).await;
+    }
+    current(&a, "b").await;
+    sleep_with_subscription(b.mqtt()).await;
+
+    fill(&disk);
+    until("the copy is gone", async || b.figure("copy", "given_up_total").await > 0).await;
+    until("a says so", async || run(&a, &["status"]).await.stdout.contains("is not current at b"))
+        .await;
+    let sender = Client::connect(b.mqtt(), Options::v5("sender")).await;
+    until("b has room", async || sender.try_publish("commands", "0", 1).await.is_ok()).await;
+    publish(&b, 1..20).await;
+    let mut device = Client::connect(b.mqtt(), sleeper()).await;
+    assert_eq!(device.collect(20).await.0, numbers(0..20));
+
+    std::fs::remove_file(disk.join("ballast")).expect("deleted");
+    until_after(Duration::from_mins(1), "b has a copy", async || copies_held(b.http()).await == 1)
+        .await;
+    stop(vec![a, b]).await;
+}
+
 /// Returns a, the configuration of b with an empty disk, and c, which has the copy of b with ten messages.
 async fn lose_a_disk_with_messages(site: &Site) -> (Member, Config, Member) {
     let [a, b, c] = Box::pin(three(site)).await;
@@ -212,6 +268,26 @@ async fn publish(at: &Member, numbers: std::ops::Range<u32>) {
     for number in numbers {
         sender.publish("commands", &number.to_string(), 1).await;
     }
+}
+
+async fn publish_large(at: &Member, numbers: std::ops::Range<u32>) {
+    let sender = Client::connect(at.mqtt(), Options::v5("sender")).await;
+    for number in numbers {
+        sender.publish("commands", &format!("{number} {}", noise()), 1).await;
+    }
+}
+
+async fn receive_large(at: &Member, numbers: std::ops::Range<u32>) {
+    let mut device = Client::connect(at.mqtt(), sleeper()).await;
+    for number in numbers {
+        assert!(device.next().await.payload.starts_with(&format!("{number} ")), "{number}");
+    }
+}
+
+/// 100 kB that the store cannot compress much.
+fn noise() -> String {
+    let random = RandomState::new();
+    Vec::from_iter((0..6_250).map(|it| format!("{:016x}", random.hash_one(it)))).concat()
 }
 
 fn numbers(range: std::ops::Range<u32>) -> BTreeSet<String> {

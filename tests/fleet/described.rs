@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 
 use super::{act, alarms, becomes, impatient, thing};
 use crate::access::matrix::{PASSWORD, allow, user};
+use crate::clusters::messages::{Site, linked, start};
 use crate::commands::command_line::{at, expect};
+use crate::sinks::pool::in_pool;
 use crate::sinks::webhook::Hook;
 use crate::support::client::{Client, Options};
 use crate::support::leaves::{Fleet, Stopped};
@@ -86,6 +88,36 @@ async fn a_description_and_the_value_right_behind_it_give_a_device_that_outlasts
     let node = node.restart_with(secured(Discovery::Alarm)).await;
     assert_eq!(http::get(node.http(), "/api/v1/things").await.1["total"], 0);
     node.stop().await;
+}
+
+#[e2e]
+async fn a_description_counts_at_each_member_of_the_pool_also_at_one_that_joins_later() {
+    let site = Site::new();
+    let member = async |name, seeds| {
+        let mut config = in_pool(&site, name, seeds);
+        secured(Discovery::Alarm)(&mut config);
+        start(config).await
+    };
+    let house = || Options::v5("esp").login("house", PASSWORD);
+    let a = member("a", &[]).await;
+    let seeds = [&a];
+    let b = member("b", &seeds).await;
+    linked(&[&a, &b]).await;
+    let device = Client::connect(a.mqtt(), house()).await;
+    device.publish(CONFIG, &battery("cellar"), 1).await;
+    device.publish("cellar/cell", "90", 1).await;
+    becomes(b.http(), "cellar@house", "ok").await;
+    device.disconnect().await;
+    let c = member("c", &seeds).await;
+    for (at, charge, verdict) in [(&b, "9", "degraded"), (&c, "99", "ok")] {
+        let device = Client::connect(at.mqtt(), house()).await;
+        until(&format!("the charge {charge} counts"), async || {
+            device.publish("cellar/cell", charge, 1).await;
+            thing(a.http(), "cellar@house").await["health"] == verdict
+        })
+        .await;
+        device.disconnect().await;
+    }
 }
 
 #[e2e]

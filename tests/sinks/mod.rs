@@ -11,7 +11,7 @@ mod memory;
 mod mistakes;
 mod nats;
 mod own_tables;
-mod pool;
+pub mod pool;
 mod postgres;
 mod reload;
 pub mod site;

@@ -155,7 +155,7 @@ async fn a_lost_disk_is_told_with_what_it_held() {
     }
 }
 
-fn in_pool(site: &Site, name: &str, seeds: &[&Member]) -> Config {
+pub fn in_pool(site: &Site, name: &str, seeds: &[&Member]) -> Config {
     let mut config = site.config(name, seeds);
     let cluster = config.cluster.as_mut().unwrap();
     cluster.advertise = Some(cluster.bind);

@@ -107,11 +107,13 @@ async fn a_full_disk_refuses_what_it_must_keep_and_recovers_by_itself() {
 /// Holds a mount namespace with a small disk across node restarts. Returns the disk's path from
 /// outside.
 pub async fn hold_disk(folder: &Path) -> (Running, PathBuf) {
+    hold_disk_of(folder, DISK_MIB).await
+}
+
+pub async fn hold_disk_of(folder: &Path, mib: u32) -> (Running, PathBuf) {
     needs_namespaces("-rm");
-    let script = format!(
-        "mount -t tmpfs -o size={DISK_MIB}m tmpfs {} && echo mounted && cat",
-        folder.display()
-    );
+    let script =
+        format!("mount -t tmpfs -o size={mib}m tmpfs {} && echo mounted && cat", folder.display());
     let mut command = Command::new("unshare");
     command.envs(crate::support::io_threads::env());
     command.args(["-rm", "sh", "-c", &script]).kill_on_drop(true);

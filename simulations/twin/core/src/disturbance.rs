@@ -58,13 +58,13 @@ pub const DISTURBANCES: [(Disturbance, &str, Switch); 20] = [
     (Disturbance::OneConnection, "one-connection", Needs("a series belongs to its topic")),
     (Disturbance::Members, "members", Needs("a rule acts once in a cluster")),
     (Disturbance::Once, "once", Needs("the state of a rule outlasts a change of its runner")),
-    (Disturbance::Balancer, "balancer", Needs("members share what they learn about a device")),
+    (Disturbance::Balancer, "balancer", Needs("a rule acts once in a cluster")),
     (Disturbance::Move, "move", Needs("the state of a device follows the device")),
     (Disturbance::MemberDies, "member-dies", On),
     (Disturbance::Replace, "replace", On),
     (Disturbance::Restore, "restore", On),
     (Disturbance::Ballast, "ballast", Needs("the state of a rule is never evicted")),
-    (Disturbance::Uneven, "uneven", Needs("a sink belongs to the cluster")),
+    (Disturbance::Uneven, "uneven", Needs("a rule acts once in a cluster")),
 ];
 
 impl Disturbance {

@@ -54,7 +54,7 @@ pub const PARTS: [(Part, &str, Switch); 18] = [
     (Part::Jobs, "jobs", On),
     (Part::Flapping, "flapping", On),
     (Part::NodeAlarms, "node-alarms", On),
-    (Part::Presence, "presence", Needs("a late will is corrected in sinks too")),
+    (Part::Presence, "presence", Needs("the disturbance `move` is on")),
 ];
 
 impl Part {
