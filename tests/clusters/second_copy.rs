@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use serde_json::Value;
 
 use crate::clusters::drain::{run, shown};
 use crate::clusters::messages::{Member, Process, Site, linked, start, three};
-use crate::storage::full_disk::{fill, hold_disk_of};
+use crate::storage::full_disk::hold_disk_of;
 use crate::support::client::{Client, Options};
 use crate::support::outpost::{Finished, outpost};
 use crate::support::{http, until, until_after};
@@ -221,26 +222,59 @@ async fn a_holder_gives_the_copy_up_for_its_own_messages_and_takes_it_again_when
     absent.subscribe("bulk", 1).await;
     absent.disconnect().await;
     let sender = Client::connect(a.mqtt(), Options::v5("bulk")).await;
-    for _ in 0..300 {
-        sender.publish("bulk", &noise(), 1).await;
-    }
-    current(&a, "b").await;
     sleep_with_subscription(b.mqtt()).await;
-
-    fill(&disk);
-    until("the copy is gone", async || b.figure("copy", "given_up_total").await > 0).await;
+    current(&a, "b").await;
+    let mut ballast = std::fs::File::create(disk.join("ballast")).expect("created");
+    let is_given_up = async || b.figure("copy", "given_up_total").await > 0;
+    let mut count = 0;
+    while !is_given_up().await {
+        ballast.write_all(&vec![1; 12 << 20]).expect("the copy goes before the disk is full");
+        sender.publish("bulk", &noise(), 1).await;
+        publish(&b, count..count + 1).await;
+        count += 1;
+        until("b has looked at its disk", async || {
+            a.figure("copy", "waiting_bytes").await == 0 || is_given_up().await
+        })
+        .await;
+    }
     until("a says so", async || run(&a, &["status"]).await.stdout.contains("is not current at b"))
         .await;
-    let sender = Client::connect(b.mqtt(), Options::v5("sender")).await;
-    until("b has room", async || sender.try_publish("commands", "0", 1).await.is_ok()).await;
-    publish(&b, 1..20).await;
+    publish(&b, count..count + 1).await;
     let mut device = Client::connect(b.mqtt(), sleeper()).await;
-    assert_eq!(device.collect(20).await.0, numbers(0..20));
+    assert_eq!(device.collect(count as usize + 1).await.0, numbers(0..count + 1));
 
-    std::fs::remove_file(disk.join("ballast")).expect("deleted");
+    ballast.set_len(0).expect("emptied");
     until_after(Duration::from_mins(1), "b has a copy", async || copies_held(b.http()).await == 1)
         .await;
     stop(vec![a, b]).await;
+}
+
+#[e2e]
+async fn a_job_goes_on_when_the_member_that_has_created_it_starts_from_its_copy() {
+    let site = Site::new();
+    let [a, b, c] = Box::pin(three(&site)).await;
+    let job = r#"{"targets":["arn:aws:iot:local:0:thing/pump"],"document":"{}"}"#;
+    assert_eq!(http::ask(b.http(), "PUT", "/jobs/wash", job).await.0, 200);
+    current(&b, "c").await;
+    let b = start(emptied(b.stop().await)).await;
+    current(&b, "c").await;
+    let mut pump = Client::connect(b.mqtt(), Options::v5("pump")).await;
+    until("the job is offered", async || {
+        pump.publish("$aws/things/pump/jobs/start-next", "{}", 1).await;
+        pump.next().await.payload.contains("wash")
+    })
+    .await;
+    stop(vec![a, b, c]).await;
+}
+
+#[e2e]
+async fn a_holder_that_leaves_names_the_messages_in_the_copy_of_an_absent_member() {
+    let site = Site::new();
+    let (a, _, c) = Box::pin(lose_a_disk_with_messages(&site)).await;
+    until("c counts them", async || c.figure("copy", "sole_messages").await == 10).await;
+    let left = run(&c, &["drain", "--leave", "--force"]).await;
+    assert!(left.stdout.contains("LOST with the disk:\n  10 messages in the copies"), "{left:?}");
+    stop(vec![a, c]).await;
 }
 
 /// Returns a, the configuration of b with an empty disk, and c, which has the copy of b with ten messages.

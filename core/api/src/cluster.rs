@@ -21,7 +21,7 @@ routes! {
     }
     /// Deletes the copies of the earlier disks of a member, with their messages.
     /// The copy of its present disk stays.
-    DiscardCopies = DELETE "/api/v1/cluster/copies" for Admin, loopback {
+    DiscardCopies = DELETE "/api/v1/cluster/copies" for Admin {
         query: DiscardQuery,
         answer: DiscardedCopies,
         errors: [404],

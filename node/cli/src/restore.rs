@@ -143,9 +143,9 @@ impl Restore {
         let start = match &config_file {
             Some(file) => {
                 set_aside_drop_ins(&file.with_file_name("conf.d"), &restored, &mut report)?;
-                let configured =
-                    Config::load_unchecked(&Sources::file(file).with_env()).node.data_dir;
-                if configured.canonicalize().ok() == Some(data_dir.canonicalize()?) {
+                let config = Config::load_unchecked(&Sources::file(file).with_env());
+                report.extend(advice_on_copy(&config, &data_dir));
+                if config.node.data_dir.canonicalize().ok() == Some(data_dir.canonicalize()?) {
                     local::start_command(file)
                 } else {
                     format!("outpost node -c {}{elsewhere}", local::shell_word(file))
@@ -244,6 +244,17 @@ impl Visitor for Unpacking<'_> {
 /// Kubernetes keeps the files of a volume in folders such as `..2026_01_01_00_00_00.1`, behind links with their real names.
 pub fn is_of_volume(path: &Path) -> bool {
     path.iter().any(|name| name != ".." && name.as_encoded_bytes().starts_with(b".."))
+}
+
+/// A member fetches its second copy only into an empty data directory.
+fn advice_on_copy(config: &Config, data_dir: &Path) -> Option<String> {
+    let has_seeds = config.cluster.as_ref().is_some_and(|cluster| !cluster.seeds.is_empty());
+    (config.keeps_copies() && has_seeds).then(|| {
+        format!(
+            "Another member may have a newer copy of this store. To start from that copy, move {} away first.\n",
+            data_dir.display()
+        )
+    })
 }
 
 /// In a container, the configuration is often a read-only volume or a single mounted file, which cannot be renamed.

@@ -102,7 +102,7 @@ impl Builder {
         #[cfg(feature = "sinks")]
         all.push(Arc::new(features::sinks::SourceFeature::new(node)?));
         all.push(Arc::new(features::pool::PoolFeature::new(node)));
-        all.extend(features::copy::CopyFeature::of_member(node));
+        all.push(features::copy::CopyFeature::of_node(node));
         all.push(Arc::new(features::tracing::Exporter::new(node)));
         all.push(Arc::new(features::heartbeat::Heartbeats::new(node)));
         all.push(Arc::new(features::history::HistoryFeature::new(node)));

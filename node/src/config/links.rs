@@ -5,10 +5,17 @@ use std::time::Duration;
 
 use outpost_cluster::ClusterConfig;
 
-use super::Config;
+use super::{Config, Durability};
 use crate::system::clock::CertificateClock;
 
 impl Config {
+    /// Whether the node sends and keeps second copies.
+    pub fn keeps_copies(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.copy && cluster.hub.is_none())
+            && !self.is_site()
+            && self.listen.mqtt.durability == Durability::Disk
+    }
+
     /// Whether the node is a member that no other node can dial.
     pub(crate) fn is_site(&self) -> bool {
         self.cluster

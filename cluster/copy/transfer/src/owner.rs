@@ -90,6 +90,9 @@ impl Owner {
         let mut pause = PAUSES.0;
         while !*self.is_stopping.borrow() {
             if !sides.is_linked(&target.holder) {
+                if self.state.lock().fill.as_ref().is_some_and(|it| it.sender().has_overflowed()) {
+                    self.note(target, End::Overflow);
+                }
                 self.note(target, End::Broken("there is no direct link to the holder".to_owned()));
                 pause = PAUSES.0;
                 outpost_system::beat::sleep(PAUSES.0).await;

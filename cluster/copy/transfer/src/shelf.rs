@@ -34,6 +34,8 @@ pub(crate) type Open = Arc<OwnedRwLockReadGuard<Option<DiskStore>, DiskStore>>;
 pub struct Shelf {
     folder: PathBuf,
     all: OnceCell<Mutex<Vec<Arc<Held>>>>,
+    /// One folder is made or deleted at a time. An owner whose connection has ended offers the same fill again, and that names the same folder.
+    changing: tokio::sync::Mutex<()>,
 }
 
 /// One copy.
@@ -61,7 +63,7 @@ pub(crate) struct Turn<'a> {
 
 impl Shelf {
     pub fn new(data_dir: &Path) -> Self {
-        Self { folder: data_dir.join(COPIES_FOLDER), all: OnceCell::new() }
+        Self { folder: data_dir.join(COPIES_FOLDER), all: OnceCell::new(), changing: ().into() }
     }
 
     /// The first call opens the copies.
@@ -75,6 +77,7 @@ impl Shelf {
 
     /// Ends the stream or fetch of a copy, and deletes the copy.
     pub async fn discard(&self, held: &Arc<Held>) {
+        let _changing = self.changing.lock().await;
         self.list().await.lock().retain(|other| !Arc::ptr_eq(other, held));
         let Some(store) = held.take_store().await else { return };
         let folder = held.folder.clone();
@@ -94,10 +97,16 @@ impl Shelf {
         }
     }
 
-    /// Makes an empty copy.
+    /// Makes an empty copy, unless an earlier offer of this fill has just made it.
     pub(crate) async fn begin(&self, owner: &str, offer: &Offer) -> Result<Arc<Held>, String> {
+        let _changing = self.changing.lock().await;
         let list = self.list().await;
         let folder = self.folder.join(format!("{:016x}", offer.fill));
+        if let Some(held) = list.lock().iter().find(|held| held.folder == folder) {
+            let label = held.label();
+            let is_same = (&*label.owner, label.origin) == (owner, offer.origin);
+            return is_same.then(|| Arc::clone(held)).ok_or("another copy has that number".into());
+        }
         let label = Label {
             owner: owner.to_owned(),
             origin: offer.origin,
@@ -250,5 +259,24 @@ fn delete(folder: &Path) {
         && why.kind() != std::io::ErrorKind::NotFound
     {
         error!("cannot delete the copy in {}: {why}", folder.display());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use outpost_copy::wire::Origin;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn two_offers_of_one_fill_share_a_copy_and_another_owner_cannot_take_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let shelf = Shelf::new(folder.path());
+        let offer =
+            Offer { origin: Origin::default(), fill: 7, is_new: true, bytes: 0, fetched: None };
+        let (first, second) = tokio::join!(shelf.begin("a", &offer), shelf.begin("a", &offer));
+        assert!(Arc::ptr_eq(&first.unwrap(), &second.unwrap()));
+        assert!(shelf.begin("b", &offer).await.is_err());
+        assert_eq!(shelf.all().await.len(), 1);
     }
 }

@@ -139,6 +139,10 @@ impl Facts for NodeFacts {
         self.host.store()
     }
 
+    fn fetched_store(&self) -> Option<u64> {
+        self.host.fetched_store()
+    }
+
     fn is_unhealthy(&self, device: &str) -> bool {
         self.host.is_unhealthy(device)
     }

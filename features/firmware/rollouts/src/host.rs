@@ -84,6 +84,11 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
+    /// The id of the store from whose second copy this node has started.
+    fn fetched_store(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether a health check of the device fails, or lacks its values.
     fn is_unhealthy(&self, _device: &str) -> bool {
         false

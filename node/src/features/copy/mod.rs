@@ -13,7 +13,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::web::{self, Data, ServiceConfig};
+use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_cluster::side::{Side, Sides};
 use outpost_copy::Disk;
@@ -30,10 +30,8 @@ use tokio::time::timeout;
 
 use crate::cluster::fetched;
 use crate::cluster::peers::Peers;
-use crate::config::{Config, Durability};
 use crate::feature::{Context, Feature};
 use crate::http::BoxFuture;
-use crate::http::error::method_not_allowed;
 use crate::leaves::Leaves;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
@@ -50,6 +48,9 @@ pub(crate) struct CopyFeature {
     member: Arc<Member>,
     tasks: TaskGroup,
 }
+
+/// A leaf or a lone node. Its route says why it has no copies.
+struct NoMember;
 
 struct Member {
     name: String,
@@ -81,19 +82,15 @@ struct Rows {
     gone: Vec<NodeId>,
 }
 
-fn takes_part(config: &Config) -> bool {
-    config.cluster.as_ref().is_some_and(|cluster| cluster.copy && cluster.hub.is_none())
-        && !config.is_site()
-        && config.listen.mqtt.durability == Durability::Disk
-}
-
 impl CopyFeature {
     /// A member that takes no part still answers its replacements' questions, and deletes the copies that it had.
-    pub(crate) fn of_member(node: &Context<'_>) -> Option<Arc<dyn Feature>> {
+    pub(crate) fn of_node(node: &Context<'_>) -> Arc<dyn Feature> {
         let config = node.config;
-        config.cluster.as_ref().filter(|_| !node.leaves.is_leaf())?;
+        if config.cluster.is_none() || node.leaves.is_leaf() {
+            return Arc::new(NoMember);
+        }
         let surroundings = Arc::new(Surroundings {
-            is_on: takes_part(config),
+            is_on: config.keeps_copies(),
             store: Arc::clone(node.store),
             reserve_bytes: config.limits.disk_reserve_bytes,
             registry: node.registry.clone(),
@@ -113,7 +110,7 @@ impl CopyFeature {
             standing: Mutex::new(review::Standing::new()),
         });
         node.peers.serve(questions::SUBJECT, Arc::<Member>::downgrade(&member));
-        Some(Arc::new(Self { member, tasks: TaskGroup::default() }))
+        Arc::new(Self { member, tasks: TaskGroup::default() })
     }
 }
 
@@ -144,10 +141,7 @@ impl Feature for CopyFeature {
     }
 
     fn routes(&self, api: &mut ServiceConfig) {
-        let route = web::resource("/api/v1/cluster/copies")
-            .delete(questions::discard)
-            .default_service(method_not_allowed("DELETE"));
-        api.app_data(Data::from(Arc::clone(&self.member))).service(route);
+        questions::route(api.app_data(Data::from(Arc::clone(&self.member))));
     }
 
     fn keeps_member<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<String>> {
@@ -161,6 +155,16 @@ impl Feature for CopyFeature {
 
     fn problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
         Box::pin(ready(self.member.standing.lock().problems.clone()))
+    }
+}
+
+impl Feature for NoMember {
+    fn name(&self) -> &'static str {
+        "copy"
+    }
+
+    fn routes(&self, api: &mut ServiceConfig) {
+        questions::route(api);
     }
 }
 

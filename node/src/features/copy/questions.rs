@@ -1,7 +1,7 @@
 //! The commands that concern the copies at all members: the check before a member is forgotten, and the deletion of former copies.
 
 use actix_web::HttpResponse;
-use actix_web::web::{Data, Query};
+use actix_web::web::{self, Data, Query, ServiceConfig};
 use outpost_api::cluster::{DiscardQuery, DiscardedCopies};
 use outpost_copy_transfer::COUNTED_MESSAGES_MAX;
 use outpost_model::{NodeId, counted};
@@ -13,7 +13,7 @@ use tracing::warn;
 use super::Member;
 use crate::cluster::queries::Responder;
 use crate::http::BoxFuture;
-use crate::http::error::ApiError;
+use crate::http::error::{ApiError, method_not_allowed};
 
 pub(super) const SUBJECT: &str = "copy";
 
@@ -108,11 +108,18 @@ impl Responder for Member {
     }
 }
 
+pub(super) fn route(api: &mut ServiceConfig) {
+    let copies = web::resource("/api/v1/cluster/copies");
+    api.service(copies.delete(discard).default_service(method_not_allowed("DELETE")));
+}
+
 /// `DELETE /api/v1/cluster/copies?node=`.
-pub(super) async fn discard(
-    member: Data<Member>,
+async fn discard(
+    member: Option<Data<Member>>,
     query: Query<DiscardQuery>,
 ) -> Result<HttpResponse, ApiError> {
+    let no_member = || ApiError::new(404, "only members of a cluster keep copies; ask a member");
+    let member = member.ok_or_else(no_member)?;
     let owner = query.into_inner().node;
     let mut discarded = DiscardedCopies::default();
     for (member, counts) in member.ask_all(&Question::DiscardFormer(owner.clone())).await {

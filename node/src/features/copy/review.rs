@@ -36,6 +36,8 @@ pub(super) struct Standing {
     /// The member's row names its copy, so a replacement finds that copy.
     is_named: bool,
     held: usize,
+    /// Waiting messages in the copies of stores that do not run.
+    sole_messages: usize,
 }
 
 impl Standing {
@@ -49,6 +51,7 @@ impl Standing {
             next_write_ms: 0,
             is_named: false,
             held: 0,
+            sole_messages: 0,
         }
     }
 }
@@ -193,8 +196,15 @@ impl Member {
                 && rows.copies.of(&owner).is_some_and(|it| it.store == held.store())
         };
         self.holder.make_room(runs).await;
-        let held = shelf.all().await.iter().filter(|held| held.is_complete()).count();
-        self.standing.lock().held = held;
+        let mut complete = shelf.all().await;
+        complete.retain(|held| held.is_complete());
+        let mut sole_messages = 0;
+        for held in complete.iter().filter(|held| !runs(held)) {
+            sole_messages += held.messages().await.unwrap_or(0);
+        }
+        let mut standing = self.standing.lock();
+        standing.held = complete.len();
+        standing.sole_messages = sole_messages;
         problems
     }
 
@@ -237,6 +247,7 @@ impl Member {
         meter.set("copy.fills_total", progress.fills);
         meter.set("copy.overflows_total", progress.overflows);
         meter.set("copy.held", standing.held);
+        meter.set("copy.sole_messages", standing.sole_messages);
         meter.set("copy.given_up_total", self.holder.given_up());
     }
 }

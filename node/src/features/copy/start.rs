@@ -25,7 +25,7 @@ const EXTEND_EVERY: Duration = Duration::from_secs(20);
 pub(crate) async fn fetch_into_empty_disk(config: &Config, clock: &CertificateClock) {
     let has_seeds = config.cluster.as_ref().is_some_and(|cluster| !cluster.seeds.is_empty());
     let is_empty = matches!(config.node.data_dir.join(STORE_FOLDER).try_exists(), Ok(false));
-    if !(super::takes_part(config) && has_seeds && is_empty) {
+    if !(config.keeps_copies() && has_seeds && is_empty) {
         return;
     }
     let extend = async {

@@ -137,7 +137,11 @@ impl NodeBackend {
             progress.stranded = self.leaf_admin.stranded().await;
         }
         if progress.leave {
-            progress.left_behind = Some(left_behind(&self.figures().await).into_api());
+            let figures = self.figures().await;
+            let rest = "in the copies of absent members and of earlier disks";
+            let copied = count(&figures, "/copy/sole_messages");
+            progress.holds.extend(Wait::counted("copies", copied, "message", rest).into_api());
+            progress.left_behind = Some(left_behind(&figures).into_api());
         }
         progress
     }

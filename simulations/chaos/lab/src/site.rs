@@ -118,8 +118,6 @@ impl Site {
             let issued = ca.issue_node(&plan.name).and_then(|it| it.write_as_node(&folder));
             issued.map_err(|why| why.to_string())?;
             std::fs::write(folder.join(CA_FILE), ca.pem()).map_err(unwritable)?;
-            // A member without the folder of a store would wait for its seeds, and a door does not show that its node is down.
-            std::fs::create_dir_all(folder.join("data/data")).map_err(unwritable)?;
         }
         std::fs::write(folder.join("outpost.toml"), plan.toml(&folder)).map_err(unwritable)?;
         Ok(Self {

@@ -24,10 +24,12 @@ impl Coordinator {
             && !self.knows_progress(rollout)
             && self.sweep.visits >= rollout.counted_at;
         let Some(store) = self.facts.store().filter(|_| is_due) else { return };
+        // A second copy has the progress, except that of the last second.
+        let is_backup = rollout.holder != self.facts.fetched_store();
         for index in 0..self.devices.len() {
             let device = &self.devices[index];
             let may_be_own = device.has_own_row || !device.is_registered;
-            if may_be_own && self.facts.site_of(&device.name).is_none() {
+            if is_backup && may_be_own && self.facts.site_of(&device.name).is_none() {
                 self.lose_track(index, number);
             }
         }
@@ -37,7 +39,7 @@ impl Coordinator {
         let is_alone = !self.unstored.has_other_writers();
         let rollout = self.rollout(number);
         rollout.holder = Some(store);
-        if is_alone && rollout.control.is_open() {
+        if is_backup && is_alone && rollout.control.is_open() {
             let reason = "Stopped because this node was restored from a backup, which lacks any later stop or cancel.";
             rollout.control.add_halt(node, Some(reason.to_owned()), wall_ms);
             self.announce(number);

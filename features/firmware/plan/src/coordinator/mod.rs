@@ -85,6 +85,10 @@ pub trait Facts: Send + Sync {
     fn store(&self) -> Option<u64> {
         None
     }
+    /// The id of the store from whose second copy this node has started.
+    fn fetched_store(&self) -> Option<u64> {
+        None
+    }
     /// Whether a health check of the device fails, or lacks its values.
     fn is_unhealthy(&self, _device: &str) -> bool {
         false

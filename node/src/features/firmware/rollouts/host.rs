@@ -16,6 +16,7 @@ use serde_json::Value;
 use crate::audit::{Act, Audit};
 use crate::auth::devices::{DEVICES_PAGE_MAX, Devices, check_no_user};
 use crate::auth::doors;
+use crate::cluster::fetched;
 use crate::cluster::peers::Peers;
 use crate::feature::Context;
 use crate::leaves::Leaves;
@@ -37,6 +38,7 @@ struct NodeHost {
     things: Things,
     audit: Audit,
     clock: Clock,
+    fetched_store: Option<u64>,
 }
 
 /// The rollouts of a node, which all update protocols share.
@@ -52,6 +54,7 @@ pub(crate) fn open(node: &Context<'_>, images: &Images) -> Rollouts {
         things: node.things.clone(),
         audit: node.audit.clone(),
         clock: node.data_thread.clock().clone(),
+        fetched_store: fetched::read(node.store).map(|place| place.store),
     };
     Rollouts::new(&node.config.node.name, images.clone(), Arc::new(host))
 }
@@ -165,6 +168,10 @@ impl Host for NodeHost {
 
     fn store(&self) -> Option<u64> {
         Some(self.shadows.store_id()).filter(|id| *id != 0)
+    }
+
+    fn fetched_store(&self) -> Option<u64> {
+        self.fetched_store
     }
 
     fn is_unhealthy(&self, device: &str) -> bool {

@@ -123,6 +123,12 @@ impl Rig {
                     _ => {}
                 }
             }
+            if matches!(plan.place, NodeRole::Member { .. }) {
+                // A member without the folder of a store would wait for its seeds, and a door does not show that its node is down.
+                let store = site.file("data/data");
+                std::fs::create_dir_all(&store)
+                    .map_err(|why| format!("cannot make {}: {why}", store.display()))?;
+            }
             let (should_run, is_disk_full, log_read, turns) = Default::default();
             nodes.push(Node { site, disk, share, turns, should_run, is_disk_full, log_read });
         }
