@@ -53,8 +53,8 @@ async fn each_column_that_a_rule_may_name_is_in_its_event() {
         let (topic, text) = client.next_text().await;
         let result: Value = serde_json::from_str(&text).unwrap();
         let missing = result.as_object().unwrap().iter().filter(|(_, value)| value.is_null());
-        // The mark is only in the events of a node whose date is uncertain.
-        let optional = ["mountpoint", "time_uncertain"];
+        // The mark is only in the events of a node whose date is uncertain, and `repeated` only in a repeat.
+        let optional = ["mountpoint", "time_uncertain", "repeated"];
         let missing: Vec<_> = missing
             .filter(|(name, _)| !name.ends_with("username") && !optional.contains(&name.as_str()))
             .collect();

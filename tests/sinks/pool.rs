@@ -126,14 +126,15 @@ async fn a_new_member_has_the_overview() {
 }
 
 #[e2e(current_thread)]
-async fn a_lost_disk_is_told_with_what_it_held() {
+async fn a_lost_disk_without_a_copy_is_told_with_what_it_held() {
     for is_replaced in [false, true] {
         let site = Site::new();
         let mut hook = Hook::new().await;
         hook.kill_9().await;
         let a = site.start("a", &[]).await;
-        let b = start(Config { sink: vec![archive(&hook, "plant/#")], ..site.config("b", &[&a]) })
-            .await;
+        let mut b = Config { sink: vec![archive(&hook, "plant/#")], ..site.config("b", &[&a]) };
+        b.cluster.as_mut().unwrap().copy = false;
+        let b = start(b).await;
         linked(&[&a, &b]).await;
         send(&b, 0..35).await;
         until("b has told its count", async || told(&a).await.contains(":35")).await;
