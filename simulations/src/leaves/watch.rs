@@ -10,6 +10,7 @@ use outpost_shadow::exercise::describe_frame;
 
 use super::rights::{Rights, STOLEN_SITE};
 use super::thief::STOLEN;
+use crate::client::number_in;
 use crate::clock::{Micros, SECOND};
 use crate::node::Link;
 use crate::profile::Role;
@@ -22,6 +23,8 @@ const SHRINKING_TAKES: Micros = 2 * SECOND;
 pub struct Watch {
     /// For each leaf whose share was ever wide at its hub: until when.
     wide_until: BTreeMap<usize, Micros>,
+    /// When a published message was first sent to a member, by that member and the message's number.
+    reached: BTreeMap<(usize, usize), Micros>,
 }
 
 /// A frame as text. Frames of shadows are decoded.
@@ -59,6 +62,7 @@ impl World {
         if self.leaves.watch.is_none() || self.is_stolen(from) {
             return;
         }
+        let decided_at = self.decided_at(from, to, frame);
         let mut text = String::from_utf8_lossy(bytes).into_owned();
         if let PeerFrame::Shadow(_) = frame {
             text += &describe(frame);
@@ -72,7 +76,7 @@ impl World {
                 "LEAK of a frame that only members exchange, from {from} to {to}: {frame:?}"
             ));
         } else if !self.is_member(to) {
-            let rights = self.widest_since(to, self.clock.now());
+            let rights = self.widest_since(to, decided_at);
             let is_foreign = match frame {
                 PeerFrame::Event { message, .. } | PeerFrame::EventAhead { message, .. } => {
                     let thing = message.topic.strip_prefix("$aws/things/");
@@ -82,10 +86,32 @@ impl World {
                 PeerFrame::Retained { entry, .. } => !rights.retains(&entry.topic),
                 _ => false,
             };
-            if is_foreign || self.foreign_words(to).iter().any(|word| text.contains(word)) {
+            let words = self.foreign_words(to, decided_at);
+            if is_foreign || words.iter().any(|word| text.contains(word)) {
                 self.violation(format!("LEAK to {}: {}", self.name(to), describe(frame)));
             }
         }
+    }
+
+    /// The time whose share holds for a frame. A message in an outbox still goes down after the share has shrunk.
+    fn decided_at(&mut self, from: usize, to: usize, frame: &PeerFrame) -> Micros {
+        let now = self.clock.now();
+        let (PeerFrame::Event { seq, message, .. } | PeerFrame::EventAhead { seq, message, .. }) =
+            frame
+        else {
+            return now;
+        };
+        let (Some(watch), Some(number)) = (&mut self.leaves.watch, number_in(&message.payload))
+        else {
+            return now;
+        };
+        watch.reached.entry((to, number)).or_insert(now);
+        let accepted = || {
+            let sent = &self.history.publishes.get(number)?.transmissions;
+            sent.iter().find(|it| it.node == from).map(|it| it.at)
+        };
+        let queued_at = watch.reached.get(&(from, number)).copied().or_else(accepted);
+        queued_at.filter(|_| *seq != 0).unwrap_or(now)
     }
 
     pub(crate) fn watch_client(&mut self, client: usize, bytes: &[u8]) {
@@ -121,8 +147,8 @@ impl World {
         !self.is_member(node) || !(self.options.maintain || self.options.restore || is_restored)
     }
 
-    /// Words of which each name outside the share of a leaf has one.
-    pub(super) fn foreign_words(&self, leaf: usize) -> Vec<String> {
+    /// Words of which each name outside the share of a leaf since a time has one.
+    pub(super) fn foreign_words(&self, leaf: usize, since: Micros) -> Vec<String> {
         let mut words = vec!["secret".to_owned(), "client-".to_owned()];
         for other in self.topology.leaves().filter(|other| *other != leaf) {
             let name = self.name(other);
@@ -130,7 +156,7 @@ impl World {
         }
         if self.name(leaf) == STOLEN_SITE {
             words.extend(["mail/", "chat/", "news/"].map(str::to_owned));
-        } else if !self.widest_since(leaf, self.clock.now()).receives("news/") {
+        } else if !self.widest_since(leaf, since).receives("news/") {
             words.extend(["news/own".to_owned(), format!("extra-{}-own", self.name(leaf))]);
         }
         words

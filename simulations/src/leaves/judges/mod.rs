@@ -83,7 +83,7 @@ fn disks(world: &World, workload: &Workload) -> Vec<String> {
         let mut words = if world.is_member(node) {
             vec!["local".to_owned()]
         } else {
-            world.foreign_words(node)
+            world.foreign_words(node, world.clock.now())
         };
         // The share may have been wide before.
         words.retain(|word| !word.starts_with("news") && !word.starts_with("extra"));
