@@ -86,6 +86,11 @@ impl BadTime {
         self.is_bad.then_some(self.since)
     }
 
+    /// The start of the present period, if it is not bad.
+    pub fn good_since(&self) -> Option<Ms> {
+        (!self.is_bad).then_some(self.since)
+    }
+
     /// The time at which the present bad period completes the limit.
     pub fn due_at(&self, rule: Rule) -> Option<Ms> {
         Some(self.bad_since()? + (rule.limit_ms - self.sum_ms).max(self.grace_ms))

@@ -11,6 +11,9 @@ use crate::{Cause, Health, Id, Limit, Ms, NEVER, Settings, Verdict};
 /// replaces the former link before that one is missed.
 const BREAKS: Ms = 10;
 
+/// Two members that meet may dial each other, and one link then replaces the other within this time.
+const MEETING_MS: Ms = 2_000;
+
 /// A site that returns renews its report within this time. Until then, a failure in the report may be over.
 const REPORT_MS: Ms = 20_000;
 
@@ -23,6 +26,9 @@ pub(crate) struct Timers {
     /// The breaks of the link so far. A hub passes the count on, because the other members miss short breaks.
     #[n(2)]
     pub breaks: u32,
+    /// The last break was put down to [`MEETING_MS`], so the next one counts.
+    #[cbor(skip)]
+    has_met: bool,
 }
 
 impl Health {
@@ -162,8 +168,13 @@ impl Health {
         let now = self.observed_now();
         let rule = self.link_rule(id);
         let grace_ms = if is_away { self.grace_ms(id, rule) } else { 0 };
+        let is_member = self.hub_of(&self.at(id).name).is_none();
         let timers = self.timers_mut(id);
+        let is_young = timers.away.good_since().is_some_and(|since| now - since < MEETING_MS);
+        let is_meeting = is_away && is_member && is_young && !timers.has_met;
+        let grace_ms = if is_meeting { grace_ms.max(MEETING_MS) } else { grace_ms };
         if timers.away.set(is_away, now, rule, grace_ms) {
+            timers.has_met = if is_away { is_meeting } else { timers.has_met };
             timers.breaks = timers.breaks.wrapping_add((is_away && grace_ms == 0).into());
             self.mark_dirty(id);
         }
@@ -205,7 +216,8 @@ impl Health {
 
     fn timers(&self, id: Id) -> Timers {
         let new = BadTime::new(self.observed_now());
-        self.timers.get(&id).copied().unwrap_or(Timers { away: new, failing: new, breaks: 0 })
+        let new = Timers { away: new, failing: new, breaks: 0, has_met: false };
+        self.timers.get(&id).copied().unwrap_or(new)
     }
 
     fn timers_mut(&mut self, id: Id) -> &mut Timers {

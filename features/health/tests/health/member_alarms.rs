@@ -196,6 +196,29 @@ fn a_member_in_a_crash_loop_raises_one_alarm() {
 }
 
 #[test]
+fn a_link_that_is_replaced_when_two_members_meet_is_no_break() {
+    let mut node = Node::new("a");
+    node.health.set_overview(true);
+    let meet = |node: &mut Node| [true, false, true].map(|it| node.health.handle_link("b", it));
+    meet(&mut node);
+    assert_eq!(node.events_in(5), NONE);
+    node.health.handle_link("b", false);
+    assert_eq!(node.events_in(13), ["b down lost"]);
+    meet(&mut node);
+    assert_eq!(node.events_in(20), ["b ok"]);
+}
+
+#[test]
+fn a_member_that_crashes_each_second_is_flapping() {
+    let mut node = with_member();
+    for _ in 0..60 {
+        node.health.handle_link("b", true);
+        node.wait(1);
+    }
+    assert_eq!(node.events(), ["b degraded flapping"]);
+}
+
+#[test]
 fn a_member_that_leaves_raises_no_alarm() {
     let mut node = with_member();
     node.health.forget_nodes(&|name| name == "b");
