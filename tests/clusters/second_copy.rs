@@ -47,6 +47,8 @@ async fn a_killed_member_with_an_empty_disk_delivers_what_waited_on_the_lost_one
         at(&a, &["status"]).await.stdout.contains("the member has started from its copy")
     })
     .await;
+    let status = at(&a, &["status"]).await.stdout;
+    assert!(!status.contains("backup"), "{status}");
     until("the new disk has a copy", async || has_nothing_to_send(&b).await).await;
     let folders = || std::fs::read_dir(site.path("c/data/copies")).expect("a folder").count();
     until("the fetched copy is deleted", async || folders() == 1).await;
@@ -110,6 +112,8 @@ async fn a_member_that_starts_empty_leaves_its_copy_for_an_explicit_restore() {
     let mut device = Client::connect(b.mqtt(), sleeper()).await;
     assert_eq!(device.collect(10).await.0, numbers(0..10));
     until("no copy is left over", async || !status().await.contains("earlier disk")).await;
+    until("the messages no longer count as lost", async || !status().await.contains("it held"))
+        .await;
     stop(vec![a, b, c]).await;
 }
 
@@ -264,6 +268,24 @@ async fn a_job_goes_on_when_the_member_that_has_created_it_starts_from_its_copy(
         pump.next().await.payload.contains("wash")
     })
     .await;
+    stop(vec![a, b, c]).await;
+}
+
+#[e2e]
+async fn a_job_is_unknown_after_a_restore_from_a_copy_of_any_age() {
+    let site = Site::new();
+    let [a, b, c] = Box::pin(three(&site)).await;
+    let job = r#"{"targets":["arn:aws:iot:local:0:thing/pump"],"document":"{}"}"#;
+    assert_eq!(http::ask(b.http(), "PUT", "/jobs/wash", job).await.0, 200);
+    current(&b, "c").await;
+    let lost = emptied(b.stop().await);
+    let file = site.path("b.toml");
+    std::fs::write(&file, lost.to_toml()).expect("written");
+    let restored = outpost(&["restore", "-c", &file, "--from", "c"]).await;
+    assert!(restored.stdout.contains("waiting messages"), "{restored:?}");
+    let b = start(lost).await;
+    until("the job is listed", async || run(&b, &["status"]).await.stdout.contains("job wash"))
+        .await;
     stop(vec![a, b, c]).await;
 }
 

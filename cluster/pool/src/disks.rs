@@ -82,14 +82,17 @@ impl Disks {
             let (name, store) = key.split_once('/')?;
             let removal = || (format!("{DISK_ROWS}{key}"), None);
             let fate = if name == me { Some(Gone::Forgotten) } else { gone(name) };
+            let is_fetched = fetched.is_some_and(|id| store == format!("{id:016x}"));
             match (disk.lost_ms, fate) {
                 // The store lives on under the name of this member.
                 _ if store == own_store => Some(removal()),
+                (Some(_), _) if is_fetched && !disk.is_fetched => {
+                    Some(put(DISK_ROWS, key, &Disk { is_fetched, ..*disk }))
+                }
                 (Some(lost_ms), _) => (wall_ms > lost_ms.saturating_add(KEPT_MS)).then(removal),
                 (None, None) => None,
                 (None, Some(Gone::Left)) => Some(removal()),
                 (None, Some(Gone::Forgotten)) => {
-                    let is_fetched = fetched.is_some_and(|id| store == format!("{id:016x}"));
                     Some(put(DISK_ROWS, key, &Disk { lost_ms: Some(wall_ms), is_fetched, ..*disk }))
                 }
             }
@@ -99,8 +102,12 @@ impl Disks {
 
     /// The last count of a member's newest disk. `None`: the member has told none.
     pub fn last_count(&self, member: &str) -> Option<Waiting> {
-        let disks = self.all().filter(|(name, _)| *name == member).map(|(_, disk)| disk);
-        disks.max_by_key(|disk| disk.lost_ms.unwrap_or(u64::MAX)).map(|disk| disk.waiting)
+        self.of(member).max_by_key(|it| it.lost_ms.unwrap_or(u64::MAX)).map(|disk| disk.waiting)
+    }
+
+    /// Whether a member has started from the copy of the disk that it has lost last.
+    pub fn is_fetched(&self, member: &str) -> bool {
+        self.of(member).max_by_key(|disk| disk.lost_ms).is_some_and(|disk| disk.is_fetched)
     }
 
     /// For a day: a warning for each disk that was lost with messages, and a notice for each start from a copy.
@@ -109,8 +116,8 @@ impl Disks {
             let lost_ms = disk.lost_ms.filter(|ms| ms.abs_diff(wall_ms) < LISTED_MS)?;
             let part = format!("lost disk of {name}");
             let found = if disk.is_fetched {
-                let cause = "the member has started from its copy; messages from the last seconds \
-                             before the loss may be missing, or may have arrived twice";
+                let cause = "the member has started from its copy; messages from after the \
+                             copy's last change may be missing, or may have arrived twice";
                 problem(Level::Notice, "peers", part, cause, "check the messages of that moment")
             } else {
                 let cause = format!("at its last count, it held {}", disk.waiting);
@@ -121,6 +128,10 @@ impl Disks {
         };
         let is_listed = |(_, disk): &(&str, &Disk)| disk.is_fetched || disk.waiting.messages() > 0;
         self.all().filter(is_listed).filter_map(describe).collect()
+    }
+
+    fn of(&self, member: &str) -> impl Iterator<Item = &Disk> {
+        self.all().filter(move |(name, _)| *name == member).map(|(_, disk)| disk)
     }
 
     fn all(&self) -> impl Iterator<Item = (&str, &Disk)> {

@@ -85,7 +85,9 @@ fn peer(member: &Member, is_hub: bool) -> Option<ListedProblem> {
         |cause: String, remedy: &str| problem(Level::Warning, "peers", name, cause, remedy);
     Some(if !member.reachable {
         let state: Vec<_> = std::iter::once(path(&member.path())).chain(waiting(member)).collect();
-        let forget = format!("{CLUSTER}; if it is permanently gone: outpost cluster forget {name}");
+        let forget = format!(
+            "{CLUSTER}; if its disk is lost, start a node with its name; if it is permanently gone: outpost cluster forget {name}"
+        );
         let away = warning(state.join("; "), if is_hub { CLUSTER } else { &forget });
         ListedProblem { since_wall_ms: member.path().since_wall_ms, ..away }
     } else if member.same_rules == Some(false) {

@@ -6,11 +6,11 @@ use crate::{Batch, Cause, Health, Id, Kind, Protocol};
 
 impl Health {
     /// A number that stays over restarts, and changes when this node begins with an empty store or a restored one. Call this
-    /// after [`Health::handle_restored`].
-    pub fn set_store(&mut self, store: u64) {
+    /// after [`Health::handle_restored`]. The rows of the store `continued` are current, as after a restart.
+    pub fn set_store(&mut self, store: u64, continued: Option<u64>) {
         let former = self.stores.insert(OWN, store);
         self.is_store_unsaved = former != Some(store);
-        if former.is_none_or(|former| former == store) {
+        if former.is_none_or(|former| former == store || Some(former) == continued) {
             return;
         }
         for id in 1..self.slots() {

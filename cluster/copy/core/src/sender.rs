@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::wire;
 
-/// Changes that wait for the holder. Beyond this, the copy is filled anew. Lower: a short absence of the holder costs the whole store
+/// Changes that wait for the holder. Beyond this, the whole store is sent again. Lower: a short absence of the holder costs the whole store
 /// again; higher: more memory.
 pub const BUFFER_BYTES_MAX: usize = 16 << 20;
 

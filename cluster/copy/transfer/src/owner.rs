@@ -153,11 +153,11 @@ impl Owner {
         match &end {
             End::Overflow => {
                 self.overflows.fetch_add(1, Relaxed);
-                warn!("copy.overflow: {end}; the copy at {holder} is filled anew");
+                warn!("copy.overflow: {end}; the whole store is sent to {holder} again");
             }
             _ if state.end.as_ref() == Some(&end) => {}
             End::Broken(why) => info!("the copy at {holder} waits: {why}"),
-            End::Void(why) => info!("the copy at {holder} is filled anew: {why}"),
+            End::Void(why) => info!("the whole store is sent to {holder} again: {why}"),
             End::Refused(why) => warn!("copy.refused: {holder} keeps no copy of this store: {why}"),
         }
         state.fill.take_if(|_| !matches!(end, End::Broken(_)));

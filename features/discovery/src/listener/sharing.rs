@@ -16,7 +16,7 @@ use crate::catalog::UNKNOWN;
 use crate::description::Description;
 
 /// Removed descriptions that a member remembers until it restarts. A member that was away brings an earlier one back, and
-/// `outpost fleet forget` removes that again.
+/// `outpost fleet forget` removes that again (`outpost_fleet_removals_forgotten_total`).
 pub const SHARED_REMOVALS_MAX: usize = 4_096;
 
 /// An owner and a topic.
@@ -36,6 +36,7 @@ struct Changes {
     by_number: BTreeMap<u64, Place>,
     /// The numbers of removals, of which some may be outdated.
     removals: VecDeque<u64>,
+    forgotten: u64,
 }
 
 #[derive(Encode, Decode)]
@@ -53,6 +54,11 @@ impl Listener {
     /// The number of the last change. 0 outside the pool.
     pub fn last_change(&self) -> u64 {
         self.sharing.changes.as_ref().map_or(0, Changes::last_number)
+    }
+
+    /// Removals that have fallen out of [`SHARED_REMOVALS_MAX`].
+    pub fn forgotten_removals(&self) -> u64 {
+        self.sharing.changes.as_ref().map_or(0, |changes| changes.forgotten)
     }
 
     /// The next changes for another member, in about so many bytes, and the number of the last of them.
@@ -160,6 +166,7 @@ impl Changes {
             && let Some(place) = self.removals.pop_front().and_then(|it| self.by_number.remove(&it))
         {
             self.last.remove(&place);
+            self.forgotten += 1;
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A device describes itself at one member of the pool, and sends its data to another one.
 
-use outpost_discovery::Mode;
+use outpost_discovery::{Mode, SHARED_REMOVALS_MAX};
 use serde_json::json;
 
 use crate::node::{NONE, Node};
@@ -45,6 +45,23 @@ fn a_member_that_was_away_does_not_bring_a_removed_description_back() {
     send_changes(&a, &mut b);
     send_changes(&b, &mut a);
     assert_eq!([a.names(), b.names()], [NONE; 2]);
+}
+
+#[test]
+fn removals_beyond_the_limit_are_counted() {
+    let mut a = member();
+    for _ in 0..2 {
+        describe(&mut a, "moisture");
+        a.retain("house/cellar", CONFIG, "");
+        a.step(1);
+    }
+    for number in 0..SHARED_REMOVALS_MAX {
+        let topic = format!("homeassistant/sensor/probe-{number}/config");
+        a.retain("house/cellar", &topic, r#"{"state_topic":"probe"}"#);
+        a.retain("house/cellar", &topic, "");
+        a.step(1);
+    }
+    assert_eq!(a.listener.forgotten_removals(), 1);
 }
 
 #[test]

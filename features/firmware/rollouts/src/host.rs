@@ -84,7 +84,7 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// The id of the store from whose second copy this node has started.
+    /// The id of the store from whose current second copy this node has started.
     fn fetched_store(&self) -> Option<u64> {
         None
     }

@@ -31,6 +31,7 @@ pub struct Node {
     settings: Settings,
     starts: u64,
     store: u64,
+    continued_store: Option<u64>,
 }
 
 fn time(now: Now, observed_less_mono_ms: i64) -> Time {
@@ -46,11 +47,12 @@ impl Node {
     pub fn new(name: &'static str) -> Self {
         let now = Now { mono_ms: 0, wall_ms: 1_800_000_000_000 };
         let mut health = Health::new(name, Settings::default(), 0, time(now, 0));
-        health.set_store(0);
+        health.set_store(0, None);
         Self {
             name,
             health,
             store: 0,
+            continued_store: None,
             now,
             is_date_uncertain: false,
             observed_less_mono_ms: 0,
@@ -216,7 +218,7 @@ impl Node {
             assert!(self.health.restore(key, value));
         }
         self.health.handle_restored();
-        self.health.set_store(self.store);
+        self.health.set_store(self.store, self.continued_store);
         self.joined.clear();
         self.profiles
             .clone()
@@ -233,6 +235,11 @@ impl Node {
         self.store += 1;
         self.disk = backup;
         self.crash(1);
+    }
+
+    pub fn start_from_copy(&mut self) {
+        self.continued_store = Some(self.store);
+        self.restore(self.disk.clone());
     }
 
     pub fn restart(&mut self, down_s: u64) {

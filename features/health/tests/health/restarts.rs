@@ -98,6 +98,18 @@ fn a_restart_is_no_recovery_for_a_stuck_device() {
 }
 
 #[test]
+fn a_start_from_the_current_copy_keeps_the_verdicts() {
+    let mut node = Node::new("hall");
+    node.set_profile("meter", crate::node::limit(100));
+    node.connect("meter");
+    node.send("meter");
+    assert_eq!(node.events_in(110), ["meter down silent"]);
+    node.start_from_copy();
+    assert!(node.events_in(200).is_empty());
+    assert_eq!(node.verdict("meter"), "down silent");
+}
+
+#[test]
 fn a_silence_of_the_backup_is_unknown_and_a_further_one_has_a_new_event() {
     for is_alive in [true, false] {
         let mut node = Node::new("hall");

@@ -38,6 +38,8 @@ pub(super) struct Standing {
     held: usize,
     /// Waiting messages in the copies of stores that do not run.
     sole_messages: usize,
+    /// Such copies whose messages cannot be counted.
+    unreadable: usize,
 }
 
 impl Standing {
@@ -52,6 +54,7 @@ impl Standing {
             is_named: false,
             held: 0,
             sole_messages: 0,
+            unreadable: 0,
         }
     }
 }
@@ -198,13 +201,14 @@ impl Member {
         self.holder.make_room(runs).await;
         let mut complete = shelf.all().await;
         complete.retain(|held| held.is_complete());
-        let mut sole_messages = 0;
+        let mut counts = Vec::new();
         for held in complete.iter().filter(|held| !runs(held)) {
-            sole_messages += held.messages().await.unwrap_or(0);
+            counts.push(held.messages().await);
         }
         let mut standing = self.standing.lock();
         standing.held = complete.len();
-        standing.sole_messages = sole_messages;
+        standing.sole_messages = counts.iter().flatten().sum();
+        standing.unreadable = counts.iter().filter(|count| count.is_none()).count();
         problems
     }
 
@@ -248,6 +252,7 @@ impl Member {
         meter.set("copy.overflows_total", progress.overflows);
         meter.set("copy.held", standing.held);
         meter.set("copy.sole_messages", standing.sole_messages);
+        meter.set("copy.unreadable", standing.unreadable);
         meter.set("copy.given_up_total", self.holder.given_up());
     }
 }

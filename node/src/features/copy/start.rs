@@ -80,7 +80,7 @@ async fn fetch(
     let marks = |holder: &str, origin: Origin| {
         let place = Place { holder: holder.to_owned(), store: origin.store };
         let marks = restore_marks(clock::now().wall_ms, false);
-        marks.into_iter().chain([fetched::row(&place)]).collect()
+        marks.into_iter().chain([fetched::row(place, from.is_none())]).collect()
     };
     let fetch = Fetch { visitor: &visitor, data_dir: &config.node.data_dir, marks: &marks };
     let fetched = match from {

@@ -64,6 +64,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::auth::devices::Devices;
+use crate::cluster::fetched;
 use crate::cluster::links::LinkPart;
 use crate::cluster::peers::Peers;
 use crate::config::{Checks, Config};
@@ -195,8 +196,9 @@ impl Feature for DeviceHealthFeature {
                 (shard.store_id(), shard.forgotten_nodes())
             });
             if let Ok((store, forgotten)) = asked.await {
+                let disk = self.supervisor.store.upgrade();
                 let mut health = self.supervisor.health();
-                health.set_store(store);
+                health.set_store(store, disk.and_then(|disk| fetched::continued_store(&disk)));
                 // A crash may have come between the removal of a member and the end of its entry.
                 health.forget_nodes(&|name| {
                     forgotten.contains(&NodeId::from_name(name))
@@ -357,6 +359,7 @@ impl Observe for Supervisor {
         let listener = self.listener.lock();
         meter.set("fleet.described", listener.described());
         meter.set("fleet.descriptions_refused_total", listener.refused());
+        meter.set("fleet.removals_forgotten_total", listener.forgotten_removals());
         meter.set("fleet.refused_total", health.refused());
         meter.set("fleet.events_total", self.writer.events.load(Relaxed));
         meter.set("fleet.ended_alarms_dropped_total", self.ended_alarms_dropped.load(Relaxed));

@@ -44,6 +44,7 @@ pub(super) struct Rounds {
     refused: u64,
     left_out: u64,
     descriptions_refused: u64,
+    removals_forgotten: u64,
     /// The versions of the stored watches and of the cloud's watches that are in force.
     stored: Option<[u64; 2]>,
     notices: LimitNotices,
@@ -57,6 +58,13 @@ impl Rounds {
             && self.notices.admit("descriptions", now_ms)
         {
             warn!("the message of {owner:?} on {topic:?} describes no device: {why}");
+        }
+        if has_grown(&mut self.removals_forgotten, listener.forgotten_removals())
+            && self.notices.admit("SHARED_REMOVALS_MAX", now_ms)
+        {
+            warn!(
+                "SHARED_REMOVALS_MAX is reached: a member that is away now may bring back removed descriptions"
+            );
         }
         if has_grown(&mut self.refused, health.refused())
             && self.notices.admit("fleet.watched_max", now_ms)

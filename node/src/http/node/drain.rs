@@ -141,6 +141,9 @@ impl NodeBackend {
             let rest = "in the copies of absent members and of earlier disks";
             let copied = count(&figures, "/copy/sole_messages");
             progress.holds.extend(Wait::counted("copies", copied, "message", rest).into_api());
+            let unreadable = count(&figures, "/copy/unreadable");
+            let rest = "of another member with an unknown number of messages";
+            progress.holds.extend(Wait::counted("copies", unreadable, "disk", rest).into_api());
             progress.left_behind = Some(left_behind(&figures).into_api());
         }
         progress

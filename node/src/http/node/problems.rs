@@ -8,6 +8,7 @@ use outpost_actors::ledger::{DropKind, DropReason};
 use outpost_actors::shard::{Effects, ShardStats};
 use outpost_api::problems::ProblemList;
 use outpost_model::Now;
+use outpost_pool::Disks;
 use outpost_problems::effects::{self, Party};
 use outpost_problems::parts::stops_writes;
 use outpost_problems::{Change, Drops, Facts, Figures, Level, ListedProblem, OwnList};
@@ -82,6 +83,9 @@ impl NodeBackend {
         if health.status == "store_stalled" {
             effects.standing.clear();
         }
+        // The notice of the lost disk tells of a start from the copy.
+        let is_fetched = |node: &str| self.registry.read(Disks::read).is_fetched(node);
+        effects.lost_stores.retain(|lost| !is_fetched(&lost.node));
         let mut further = of_effects(&effects, now);
         if self.features.iter().all(|it| it.name() != APPLICATION) {
             further.extend(effects::without_actors(effects.unread_by_actors));

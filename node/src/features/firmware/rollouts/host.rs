@@ -54,7 +54,7 @@ pub(crate) fn open(node: &Context<'_>, images: &Images) -> Rollouts {
         things: node.things.clone(),
         audit: node.audit.clone(),
         clock: node.data_thread.clock().clone(),
-        fetched_store: fetched::read(node.store).map(|place| place.store),
+        fetched_store: fetched::continued_store(node.store),
     };
     Rollouts::new(&node.config.node.name, images.clone(), Arc::new(host))
 }

@@ -270,7 +270,10 @@ impl Shard {
         if self.peers.custody.due_ms.take_if(|due_ms| *due_ms <= now_ms).is_none() {
             return;
         }
-        // Each step writes rows, and none is urgent.
+        for node in self.peers.custody.former.keys().copied().collect::<Vec<_>>() {
+            self.count_missed_by_absent(node);
+        }
+        // Each further step writes rows, and none is urgent.
         if self.journal.stalled().is_some() || self.journal.is_busy() {
             return self.peers.wake_custody(RETRY_MS, self.now);
         }
@@ -278,7 +281,6 @@ impl Shard {
             self.hand_over_stranded(node);
         }
         for node in self.peers.custody.former.keys().copied().collect::<Vec<_>>() {
-            self.count_missed_by_absent(node);
             if let Err(after_ms) = self.continue_former(node) {
                 self.peers.wake_custody(after_ms, self.now);
             }
