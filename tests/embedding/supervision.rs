@@ -205,6 +205,54 @@ async fn a_timer_that_has_failed_is_a_problem_until_it_succeeds() {
     node.stop().await;
 }
 
+/// Its timer `vent` fails once, and each message `error` fails once.
+struct Greenhouse(Pen, Arc<AtomicBool>);
+
+impl Actor for Greenhouse {
+    type Message = String;
+
+    async fn start(&mut self, context: &Context) -> Result<(), BoxError> {
+        context.every("beat", Duration::from_secs(1));
+        Ok(())
+    }
+
+    async fn handle(&mut self, order: String, context: &Context) -> Result<(), BoxError> {
+        if order == "error" {
+            return if self.1.fetch_not(SeqCst) { Ok(()) } else { Err("no forecast".into()) };
+        }
+        context.after(&order, Duration::from_millis(500));
+        Ok(())
+    }
+
+    async fn handle_timer(&mut self, timer: &str, _: &Context) -> Result<(), BoxError> {
+        if timer == "vent" && !self.1.fetch_not(SeqCst) {
+            return Err("the motor is busy".into());
+        }
+        Ok(self.0.try_send(timer.to_owned())?)
+    }
+}
+
+#[e2e]
+async fn timers_outlast_the_restarts_of_their_actor_and_a_failed_one_comes_again() {
+    let (pen, mut diary) = diary();
+    let flag = Arc::new(AtomicBool::new(false));
+    let make = move || Greenhouse(pen.clone(), Arc::clone(&flag));
+    let node = Node::builder().temporary().spawn("house", Mailbox::new("orders"), make);
+    let node = node.start().await.unwrap();
+    node.client().send("orders", "pump off").await.unwrap();
+    let mut lines = Vec::new();
+    until("both timers fire among the restarts", async || {
+        node.client().send("orders", "error").await.unwrap();
+        lines.extend(diary.rest());
+        ["pump off", "beat"].iter().all(|timer| lines.iter().any(|line| line == timer))
+    })
+    .await;
+    node.client().send("orders", "vent").await.unwrap();
+    until("the vent", async || diary.rest().contains(&"vent".to_owned())).await;
+    until("no problem", async || problems(&node).await.is_empty()).await;
+    node.stop().await;
+}
+
 #[e2e]
 async fn the_mailbox_of_a_child_is_no_orphan_while_its_parent_cannot_start() {
     let folder = tempfile::tempdir().unwrap();

@@ -6,19 +6,17 @@ use std::time::Duration;
 
 use outpost_actors::shard::LocalPublish;
 use outpost_model::MessageProperties;
-use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::entry::Entry;
 use super::supervisor::{Actors, Spec};
-use super::timers::Timers;
 use crate::message::to_json;
 use crate::{Actor, Client, Error, Mailbox, Message};
 
 /// The node as an actor sees it. A context is also a [`Client`], so it publishes, sends requests and updates shadows.
 ///
-/// Timers and children belong to one life of the actor. They end when the actor fails or stops, so set them up in [`Actor::start`].
+/// Timers outlast a failure of the actor, and end with the process. Children end when the actor fails, so spawn them in [`Actor::start`].
 ///
 /// ```
 /// use outpost::{Actor, BoxError, Context, Mailbox, Node};
@@ -65,12 +63,12 @@ pub struct Context {
     pub(super) actors: Arc<Actors>,
     pub(super) entry: Arc<Entry>,
     pub(super) message: Option<Message>,
-    pub(super) timers: Mutex<Timers>,
 }
 
 impl Context {
     pub(super) fn new(actors: Arc<Actors>, entry: Arc<Entry>) -> Self {
-        Self { actors, entry, message: None, timers: Mutex::default() }
+        entry.timers.lock().begin_life();
+        Self { actors, entry, message: None }
     }
 
     /// The name of the actor. The name of a child begins with the name of its parent, as in `plant/pump`.
@@ -102,18 +100,19 @@ impl Context {
 
     /// Calls [`Actor::handle_timer`] once, after this time. It replaces a timer of the same name.
     pub fn after(&self, timer: &str, wait: Duration) {
-        self.timers.lock().set(timer, wait, None, Instant::now());
+        self.entry.timers.lock().set(timer, wait, None, Instant::now());
     }
 
     /// Calls [`Actor::handle_timer`] after each period. It replaces a timer of the same name. Calls that a slow handler has missed are left out.
+    /// After a restart of the actor, a timer of the same period keeps its beat.
     pub fn every(&self, timer: &str, period: Duration) {
         let period = period.max(Duration::from_millis(1));
-        self.timers.lock().set(timer, period, Some(period), Instant::now());
+        self.entry.timers.lock().set(timer, period, Some(period), Instant::now());
     }
 
     /// Ends a timer, if there is one of this name.
     pub fn cancel(&self, timer: &str) {
-        self.timers.lock().cancel(timer);
+        self.entry.timers.lock().cancel(timer);
     }
 
     /// Starts a child with a mailbox of its own, as [`Node::spawn`](crate::Node::spawn) starts an actor. A child that fails restarts alone. When

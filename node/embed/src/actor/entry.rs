@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::attempts::Attempts;
 use super::failed_deltas::FailedDeltas;
 use super::inbox::Inbox;
+use super::timers::Timers;
 use crate::{Client, Mailbox};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,8 +41,7 @@ pub(super) struct Entry {
     pub(super) is_serving: watch::Sender<bool>,
     /// The method of the actor that runs now, and the time of the call.
     pub(super) call: Mutex<Option<(&'static str, Instant)>>,
-    /// The timer that has failed last, with the cause, until that timer succeeds or is no longer set.
-    pub(super) failed_timer: Mutex<Option<(String, String)>>,
+    pub(super) timers: Mutex<Timers>,
     pub(super) failed_deltas: Mutex<FailedDeltas>,
 }
 
@@ -67,7 +67,7 @@ impl Entry {
             has_tried: watch::Sender::new(false),
             is_serving: watch::Sender::new(false),
             call: Mutex::default(),
-            failed_timer: Mutex::default(),
+            timers: Mutex::default(),
             failed_deltas: Mutex::default(),
         }
     }

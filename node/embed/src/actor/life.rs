@@ -85,9 +85,7 @@ impl<A: Actor> Running<A> {
         let mut phase = self.context.entry.phase.subscribe();
         let mut stopping = std::pin::pin!(phase.wait_for(|it| *it >= Phase::Stopping).map(drop));
         while *self.context.entry.phase.borrow() < Phase::Stopping {
-            let timers = self.context.timers.get_mut();
-            self.context.entry.failed_timer.lock().take_if(|(timer, _)| !timers.is_set(timer));
-            let due = timers.next_due();
+            let due = self.context.entry.timers.lock().next_due();
             let delta_due = self.context.entry.failed_deltas.lock().next_due();
             // The order is random, so neither timers nor messages can starve the others.
             tokio::select! {
@@ -101,18 +99,15 @@ impl<A: Actor> Running<A> {
     }
 
     async fn fire_timer(&mut self) -> Result<(), String> {
-        let Some(timer) = self.context.timers.get_mut().take_due(Instant::now()) else {
+        let Some(timer) = self.context.entry.timers.lock().take_due(Instant::now()) else {
             return Ok(());
         };
         let Self { actor, context, .. } = self;
         let handler = async { actor.handle_timer(&timer, context).await };
         let handled = call(&context.entry, "handle_timer", handler).await;
-        let mut failed_timer = context.entry.failed_timer.lock();
-        failed_timer.take_if(|(failed, _)| *failed == timer);
-        handled.map_err(|why| {
-            let (timer, cause) = failed_timer.insert((timer, causes(&why)));
-            format!("timer {timer:?}: {cause}")
-        })
+        let again = handled.as_ref().err().filter(|why| !why.is::<Reject>()).map(causes);
+        context.entry.timers.lock().end(&timer, again, Instant::now());
+        handled.map_err(|why| format!("timer {timer:?}: {}", causes(&why)))
     }
 
     async fn repeat_delta(&mut self) {
@@ -235,7 +230,7 @@ async fn call<T>(
 }
 
 /// The error with each of its sources.
-fn causes(error: &BoxError) -> String {
+pub(crate) fn causes(error: &BoxError) -> String {
     let sources = std::iter::successors(error.source(), |error| error.source());
     sources.fold(error.to_string(), |all, source| format!("{all}: {source}"))
 }

@@ -24,9 +24,10 @@ use std::future::ready;
 use serde::Deserialize;
 
 pub use context::Context;
+pub(crate) use life::causes;
 pub use mailbox::{ATTEMPTS_MAX, MAILBOX_WINDOW, Mailbox};
 pub use supervisor::STOP_TIMEOUT;
-pub(crate) use supervisor::{Actors, Function, Spec};
+pub(crate) use supervisor::{Actors, Function, Spec, check_name};
 
 use crate::{Delta, FromMessage};
 
@@ -36,7 +37,7 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// State with a handler for the messages of a [`Mailbox`]. The [crate's page](crate) has a whole example.
 ///
 /// The node calls one method at a time. After an error or a panic in any method, the node drops the actor and makes a new one: at once the
-/// first time, then after growing pauses. State that must outlive a failure belongs into a shadow, a retained message or a file.
+/// first time, then after growing pauses. State that must outlive a failure belongs into an [`Entity`](crate::Entity).
 ///
 /// An actor shares the threads of the node's runtime, so it must not block. Use `tokio::task::spawn_blocking` for calls that do.
 pub trait Actor: Send + 'static {
@@ -65,7 +66,7 @@ pub trait Actor: Send + 'static {
         ready(Ok(()))
     }
 
-    /// Handles a timer of [`Context::after`] or [`Context::every`].
+    /// Handles a timer of [`Context::after`] or [`Context::every`]. After a panic, or an error other than [`Reject`], the timer comes again.
     fn handle_timer(
         &mut self,
         timer: &str,

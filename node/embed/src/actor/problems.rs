@@ -63,9 +63,10 @@ fn slow_call(entry: &Entry) -> Option<ListedProblem> {
 }
 
 fn failed_timer(entry: &Entry) -> Option<ListedProblem> {
-    let (timer, cause) = entry.failed_timer.lock().clone()?;
+    let timers = entry.timers.lock();
+    let (timer, cause) = timers.first_failure()?;
     let cause = format!("has failed at its timer {timer:?}: {cause}");
-    let remedy = "remove the cause; the next success of the timer ends this problem";
+    let remedy = "remove the cause; the timer comes again by itself";
     Some(problem(Level::Warning, SUBJECT, format!("actor {}", entry.name), cause, remedy))
 }
 

@@ -149,11 +149,7 @@ impl Actors {
         name: &str,
         mailbox: Mailbox,
     ) -> Result<Arc<Entry>, Error> {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
-        if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_allowed) {
-            let why = format!("a name has 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 _ - .");
-            return Err(refused(name, &why));
-        }
+        check_name(name).map_err(|why| refused(name, &why))?;
         let name = parent.map_or_else(|| name.to_owned(), |parent| format!("{parent}/{name}"));
         let filters_max = self.config.borrow().limits.subscriptions_max;
         mailbox.check(filters_max).map_err(|why| refused(&name, &why))?;
@@ -296,6 +292,15 @@ impl Feature for Actors {
             self.running_functions.stop().await;
         })
     }
+}
+
+/// For the name of an actor or of a kind of entities.
+pub(crate) fn check_name(name: &str) -> Result<(), String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed);
+    is_valid
+        .then_some(())
+        .ok_or_else(|| format!("a name has 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 _ - ."))
 }
 
 /// After a failure, such as a full disk, the mailbox is a problem of the node until the actor has opened it.

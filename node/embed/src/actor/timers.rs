@@ -1,21 +1,40 @@
-//! The timers of one life of an actor. The caller passes the time.
+//! The timers of an actor, over all of its lives. The caller passes the time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+/// The pause before a timer that has failed comes again. It doubles from the first to the second value.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_mins(1));
+
 #[derive(Debug, Default)]
 pub(super) struct Timers(BTreeMap<String, Timer>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Timer {
-    due: Instant,
+    /// `None`: its one time has come, or the clock cannot hold that time.
+    due: Option<Instant>,
     period: Option<Duration>,
+    failure: Option<Failure>,
+    /// An earlier life has set the timer.
+    is_inherited: bool,
+}
+
+#[derive(Debug)]
+struct Failure {
+    cause: String,
+    pause: Duration,
+    again: Instant,
 }
 
 impl Timers {
-    /// Replaces the timer of this name. A time that the clock cannot hold never comes.
+    pub(super) fn begin_life(&mut self) {
+        self.0.values_mut().for_each(|timer| timer.is_inherited = true);
+    }
+
+    /// Replaces the timer of this name. Each `start` sets its repeating timers again, so those keep their beat. A timer that has failed
+    /// still comes again.
     pub(super) fn set(
         &mut self,
         name: &str,
@@ -23,9 +42,11 @@ impl Timers {
         period: Option<Duration>,
         now: Instant,
     ) {
-        match now.checked_add(wait) {
-            Some(due) => _ = self.0.insert(name.to_owned(), Timer { due, period }),
-            None => self.cancel(name),
+        let timer = self.0.entry(name.to_owned()).or_default();
+        let was_inherited = std::mem::take(&mut timer.is_inherited);
+        if !(was_inherited && period.is_some() && period == timer.period) {
+            timer.due = now.checked_add(wait);
+            timer.period = period;
         }
     }
 
@@ -33,23 +54,39 @@ impl Timers {
         self.0.remove(name);
     }
 
-    pub(super) fn is_set(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.0.values().filter_map(Timer::next).min()
     }
 
-    pub(super) fn next_due(&self) -> Option<Instant> {
-        self.0.values().map(|timer| timer.due).min()
+    /// The name of a timer that has failed, with the cause.
+    pub(super) fn first_failure(&self) -> Option<(&str, &str)> {
+        self.0.iter().find_map(|(name, it)| Some((&**name, &*it.failure.as_ref()?.cause)))
     }
 
     /// The timer that has been due longest. A repeating timer keeps its beat, but does not catch up on the beats that it has missed.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<String> {
-        let due = self.0.iter().filter(|(_, timer)| timer.due <= now);
-        let name = due.min_by_key(|(_, timer)| timer.due)?.0.clone();
-        let Timer { due, period } = self.0.remove(&name)?;
-        if let Some(period) = period {
-            let wait = period.checked_sub(now - due).unwrap_or(period);
-            self.set(&name, wait, Some(period), now);
+        let due = self.0.iter_mut().filter(|(_, timer)| timer.next().is_some_and(|it| it <= now));
+        let (name, timer) = due.min_by_key(|(_, timer)| timer.next())?;
+        if let Some(due) = timer.due.take_if(|due| *due <= now) {
+            let wait = timer.period.map(|period| period.checked_sub(now - due).unwrap_or(period));
+            timer.due = wait.and_then(|wait| now.checked_add(wait));
         }
-        Some(name)
+        Some(name.clone())
+    }
+
+    /// The handler of a timer has returned. With a cause, the timer comes again.
+    pub(super) fn end(&mut self, name: &str, cause: Option<String>, now: Instant) {
+        let Some(timer) = self.0.get_mut(name) else { return };
+        let pause = timer.failure.as_ref().map_or(PAUSES.0, |it| PAUSES.1.min(2 * it.pause));
+        timer.failure = cause.map(|cause| Failure { cause, pause, again: now + pause });
+        if timer.next().is_none() {
+            self.0.remove(name);
+        }
+    }
+}
+
+impl Timer {
+    fn next(&self) -> Option<Instant> {
+        self.due.into_iter().chain(self.failure.as_ref().map(|it| it.again)).min()
     }
 }
