@@ -18,7 +18,13 @@ export const SECTIONS = [
     view("device", "Device", false),
   ),
   section("Data", view("topics", "Topics"), view("plots", "Plots and export")),
-  section("Rules", view("rules", "Rules"), view("sinks", "Sinks"), view("bridges", "Bridges")),
+  section(
+    "Rules",
+    view("rules", "Rules"),
+    view("entities", "Entities"),
+    view("sinks", "Sinks"),
+    view("bridges", "Bridges"),
+  ),
   section("Updates", view("rollouts", "Updates")),
   section("Nodes", view("cluster", "Nodes"), view("sites", "Sites")),
   section(

@@ -72,6 +72,8 @@ pub enum StartError {
 #[derive(Clone, Default)]
 pub struct Hooks {
     pub program: Option<Program>,
+    /// The kinds of entities of that program.
+    pub kinds: Vec<Arc<outpost_entities::Program>>,
     /// Called at every turn of a cell, and whenever a task of the node wakes. It may panic.
     pub probe: Option<Probe>,
     /// The boards of the devices. Keep a clone to press simulated buttons.

@@ -3,6 +3,7 @@
 mod alarms;
 mod deltas;
 mod devices;
+mod entities;
 mod hostile;
 mod lab;
 mod provider;
@@ -49,7 +50,7 @@ async fn visit(browser: &Browser, route: &str) {
         "people" => "settings".to_owned(),
         "plots" => "data/plots".to_owned(),
         "sites" => "nodes/sites".to_owned(),
-        "sinks" | "bridges" => format!("rules/{view}"),
+        "entities" | "sinks" | "bridges" => format!("rules/{view}"),
         "ways" | "trace" | "actors" => format!("diagnose/{view}"),
         "keys" | "access" | "config" | "audit" => format!("settings/{view}"),
         _ => format!("devices/{view}"),

@@ -10,6 +10,7 @@ use crate::support::outpost::command;
 use crate::support::{http, until, within};
 
 mod deltas;
+pub mod entities;
 mod jobs;
 mod mailboxes;
 mod node;

@@ -133,6 +133,8 @@ pub enum PeerFrame {
     Firmware(Bytes),
     /// A frame about the health of devices, in its own format.
     Health(Bytes),
+    /// A piece of a frame of a job with keyed state, in its own format.
+    Keyed(Bytes),
 }
 
 /// The stream of a link on which a frame travels. Lanes do not wait for one another.
@@ -228,6 +230,7 @@ impl PeerFrame {
             | Self::Registry(_)
             | Self::Firmware(_)
             | Self::Health(_)
+            | Self::Keyed(_)
             | Self::Shadow(_) => Lane::Sync,
         }
     }

@@ -225,6 +225,7 @@ pub fn crosses(frame: &PeerFrame) -> bool {
         | PeerFrame::Barrier { .. }
         | PeerFrame::BarrierPassed { .. }
         | PeerFrame::CopyNote(_)
+        | PeerFrame::Keyed(_)
         | PeerFrame::RuleRoles(_) => false,
     }
 }

@@ -124,6 +124,7 @@ const RULE_ROLES: u8 = 80;
 const QUERY: u8 = 41;
 const FIRMWARE: u8 = 42;
 const HEALTH: u8 = 90;
+const KEYED: u8 = 81;
 
 #[derive(SchemaWrite, SchemaRead)]
 struct HelloBody {
@@ -265,6 +266,7 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
         PeerFrame::Query(bytes) => raw(QUERY, bytes),
         PeerFrame::Firmware(bytes) => raw(FIRMWARE, bytes),
         PeerFrame::Health(bytes) => raw(HEALTH, bytes),
+        PeerFrame::Keyed(bytes) => raw(KEYED, bytes),
     }
 }
 
@@ -386,6 +388,7 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
         QUERY => PeerFrame::Query(body.clone()),
         FIRMWARE => PeerFrame::Firmware(body.clone()),
         HEALTH => PeerFrame::Health(body.clone()),
+        KEYED => PeerFrame::Keyed(body.clone()),
         _ => return Ok(None),
     }))
 }

@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
     ("Access", &["device", "passwd", "key", "cert", "audit"]),
     ("Several nodes and brokers", &["cluster", "leaf", "ca", "bridge", "lab"]),
-    ("Process and forward data", &["history", "rule", "module", "sink", "source"]),
+    ("Process and forward data", &["history", "rule", "module", "entity", "sink", "source"]),
     ("Hardware and firmware", &["hardware", "modbus", "driver", "firmware", "rollout"]),
     ("About this program", &["completions", "man", "help"]),
 ];

@@ -39,6 +39,7 @@ mod drain;
 mod driver;
 mod duration;
 mod endpoint;
+mod entity;
 mod failure;
 mod finding;
 #[cfg(feature = "firmware")]
@@ -204,6 +205,8 @@ enum Verb {
     #[cfg(feature = "api-commands")]
     Actors(actors::Actors),
     #[cfg(feature = "api-commands")]
+    Entity(entity::Entity),
+    #[cfg(feature = "api-commands")]
     Ledger(ledger::Ledger),
     #[cfg(feature = "api-commands")]
     Cluster(cluster::Cluster),
@@ -314,6 +317,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Audit(verb)) => verb.run(),
         #[cfg(feature = "api-commands")]
         Some(Verb::Actors(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
+        Some(Verb::Entity(verb)) => verb.run(),
         #[cfg(feature = "api-commands")]
         Some(Verb::Ledger(verb)) => verb.run(),
         #[cfg(feature = "api-commands")]

@@ -28,6 +28,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("key", &[API]),
     ("audit", &[API]),
     ("actors", &[API]),
+    ("entity", &[API]),
     ("ledger", &[API]),
     ("cluster", &[API]),
     ("leaf add", &[API]),

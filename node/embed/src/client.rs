@@ -9,6 +9,7 @@ use outpost_actors::shard::LocalPublish;
 use outpost_model::TopicFilter;
 use outpost_model::topic::check_name;
 use outpost_node::feature::Context;
+use outpost_node::leaves::Leaves;
 use outpost_node::mqtt::data_thread::{DataThreadHandle, LOCAL_SUBSCRIPTIONS_MAX};
 use outpost_node::shadow::ShadowHandle;
 use serde::Serialize;
@@ -42,6 +43,7 @@ pub const SUBSCRIPTION_MESSAGES_MAX: usize = 1_024;
 pub struct Client {
     pub(crate) broker: DataThreadHandle,
     pub(crate) shadows: ShadowHandle,
+    pub(crate) leaves: Leaves,
     pub(crate) requests: Arc<Requests>,
     pub(crate) reply_prefix: ByteString,
     /// The writer's name in the history of a shadow.
@@ -54,6 +56,7 @@ impl Client {
         Self {
             broker: node.data_thread.clone(),
             shadows: node.shadows.clone(),
+            leaves: node.leaves.clone(),
             requests: Arc::default(),
             reply_prefix: REPLY_PREFIX.into(),
             name: "application".into(),

@@ -31,13 +31,16 @@
 //! # Ok(()) }
 //! ```
 //!
-//! `docs/guides/embedding.md` and `docs/guides/actors.md` are the guides. This crate is the only documented Rust interface. The
-//! crates below it change without notice.
+//! An [`Entity`] is an actor for each device, whose state the node stores and the cluster places. A [`TestKit`] runs entities without a node.
+//!
+//! `docs/guides/embedding.md`, `docs/guides/entities.md` and `docs/guides/actors.md` are the guides. This crate is the only documented Rust
+//! interface. The crates below it change without notice.
 
 #![warn(missing_docs)]
 
 mod actor;
 mod client;
+mod entity;
 mod message;
 mod node;
 mod requests;
@@ -48,6 +51,7 @@ pub use actor::{
     ATTEMPTS_MAX, Actor, BoxError, Context, Health, MAILBOX_WINDOW, Mailbox, Reject, STOP_TIMEOUT,
 };
 pub use client::{Client, SUBSCRIPTION_MESSAGES_MAX, Subscription};
+pub use entity::{AskError, Entity, Kind, Needs, Place, Step, TestKit};
 pub use message::{FromMessage, Message};
 pub use node::{Builder, Node};
 /// The JSON library of this crate's interface, for `serde_json::json!` and `serde_json::Value`.
@@ -113,3 +117,7 @@ struct Readme;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/actors.md")]
 struct Guide;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guides/entities.md")]
+struct EntityGuide;

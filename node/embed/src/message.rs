@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use outpost_actors::shard::LocalPublish;
+use outpost_entities::Letter;
 use outpost_model::MessageProperties;
 use outpost_mqtt::packet::Publish;
 use serde::Serialize;
@@ -76,6 +78,20 @@ impl Message {
     pub(crate) fn of_packet(publish: Publish) -> Self {
         let Publish { topic, payload, properties, retain, .. } = publish;
         Self { topic, payload, properties: properties.map(Arc::from), is_retained: retain }
+    }
+
+    pub(crate) fn of_local(local: LocalPublish) -> Self {
+        let LocalPublish { topic, payload, properties, .. } = local;
+        Self { topic, payload, properties: properties.map(Arc::from), is_retained: false }
+    }
+
+    pub(crate) fn of_letter(letter: &Letter) -> Self {
+        Self {
+            topic: letter.topic.as_str().into(),
+            payload: Bytes::copy_from_slice(&letter.payload),
+            properties: letter.properties().map(Arc::new),
+            is_retained: false,
+        }
     }
 
     pub(crate) fn of_shard(message: &outpost_model::Message) -> Self {

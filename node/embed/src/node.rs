@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
+use outpost_entities::Program;
 use outpost_node::Hooks;
 use outpost_node::config::{Config, Sources};
 use outpost_node::feature::{Context, Feature};
@@ -11,7 +12,7 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::actor::{Actors, Function, Spec};
-use crate::{Actor, Client, Error, Mailbox};
+use crate::{Actor, Client, Entity, Error, Kind, Mailbox};
 
 /// The configuration, actors and drivers of a node that has not started yet.
 ///
@@ -40,6 +41,7 @@ pub struct Builder {
     is_temporary: bool,
     actors: Vec<Spec>,
     functions: Vec<Function>,
+    kinds: Vec<Result<Program, Error>>,
 }
 
 impl Builder {
@@ -88,6 +90,15 @@ impl Builder {
         self
     }
 
+    /// Adds a kind of [`Entity`]. The node collects its messages before it lets devices in. Add a kind only to the programs that should run
+    /// it: `tell` and `ask` work without.
+    pub fn entities<E: Entity>(mut self, kind: Kind<E>) -> Self {
+        let is_known = self.kinds.iter().flatten().any(|known| known.name == kind.name());
+        let twice = Error::Refused(format!("cannot add the kind {:?} twice", kind.name()));
+        self.kinds.push(if is_known { Err(twice) } else { kind.program() });
+        self
+    }
+
     /// Adds a supervised function without a mailbox. The node calls `run` again after its future has panicked or returned.
     pub fn actor<F>(mut self, name: &str, run: impl Fn(Client) -> F + Send + Sync + 'static) -> Self
     where
@@ -106,6 +117,8 @@ impl Builder {
             self = self.set("node.data_dir", &folder.path().join("data").to_string_lossy());
         }
         let config = Config::load(&self.sources).map_err(|why| Error::Config(why.to_string()))?;
+        let kinds =
+            self.kinds.into_iter().map(|kind| kind.map(Arc::new)).collect::<Result<_, _>>()?;
         let parts = Mutex::new((self.actors, self.functions));
         let built = Arc::new(OnceLock::new());
         let of_hook = Arc::clone(&built);
@@ -113,7 +126,7 @@ impl Builder {
             let (actors, functions) = std::mem::take(&mut *parts.lock());
             of_hook.get_or_init(|| Actors::new(node, actors, functions)).clone()
         };
-        let hooks = Hooks { program: Some(Arc::new(program)), ..Hooks::default() };
+        let hooks = Hooks { program: Some(Arc::new(program)), kinds, ..Hooks::default() };
         let running = outpost_node::Node::start_from(config, self.sources, hooks);
         let running = running.await.map_err(|why| Error::Start(why.to_string()))?;
         let actors =

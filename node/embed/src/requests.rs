@@ -12,7 +12,6 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_actors::ports::ACTOR_CLIENTS;
 use outpost_actors::shard::LocalPublish;
-use outpost_model::MessageProperties;
 use outpost_model::topic::check_name;
 use outpost_node::system::random::nonce;
 use parking_lot::Mutex;
@@ -46,9 +45,9 @@ impl Client {
         value: &(impl Serialize + ?Sized),
         limit: Duration,
     ) -> Result<R, Error> {
-        let expiry_s = u32::try_from(limit.as_millis().div_ceil(1_000)).ok();
+        let expiry_s = expiry_s(limit);
         let request = LocalPublish { expiry_s, ..LocalPublish::new(topic, to_json(value)?) };
-        let reply = tokio::time::timeout(limit, self.exchange(request)).await;
+        let reply = tokio::time::timeout(limit, self.exchange(request, &mut false)).await;
         R::from_message(&reply.map_err(|_| Error::Timeout { topic: topic.to_owned(), limit })??)
     }
 
@@ -73,18 +72,26 @@ impl Client {
         client
     }
 
-    async fn exchange(&self, request: LocalPublish) -> Result<Message, Error> {
+    /// Sets `is_sent` from the moment at which the request may be published.
+    pub(crate) async fn exchange(
+        &self,
+        mut request: LocalPublish,
+        is_sent: &mut bool,
+    ) -> Result<Message, Error> {
         let replies = self.requests.replies(self).await?;
         let (waiting, reply) = replies.expect();
-        let properties = MessageProperties {
-            response_topic: Some(format!("{}/{}", replies.topic, waiting.number).into()),
-            correlation_data: Some(Bytes::from(waiting.number.to_string())),
-            ..MessageProperties::default()
-        };
-        let properties = Some(Box::new(properties));
-        self.publish_checked(LocalPublish { properties, ..request }).await?;
+        let properties = request.properties.get_or_insert_default();
+        properties.response_topic = Some(format!("{}/{}", replies.topic, waiting.number).into());
+        properties.correlation_data = Some(Bytes::from(waiting.number.to_string()));
+        *is_sent = true;
+        self.publish_checked(request).await?;
         reply.await.map_err(|_| Error::Unavailable)
     }
+}
+
+/// A request expires at its time limit.
+pub(crate) fn expiry_s(limit: Duration) -> Option<u32> {
+    u32::try_from(limit.as_millis().div_ceil(1_000)).ok()
 }
 
 /// The open sessions for replies, by prefix.

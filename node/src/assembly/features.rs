@@ -101,6 +101,7 @@ impl Builder {
         all.push(Arc::new(features::sinks::SinkFeature::new(node)?));
         #[cfg(feature = "sinks")]
         all.push(Arc::new(features::sinks::SourceFeature::new(node)?));
+        all.push(Arc::new(features::entities::EntityFeature::new(node, &hooks.kinds)));
         all.push(Arc::new(features::pool::PoolFeature::new(node)));
         all.push(features::copy::CopyFeature::of_node(node));
         all.push(Arc::new(features::tracing::Exporter::new(node)));

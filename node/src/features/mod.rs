@@ -5,6 +5,7 @@ pub mod bridge;
 pub mod copy;
 pub mod device_health;
 pub mod devices;
+pub mod entities;
 #[cfg(feature = "firmware")]
 pub mod firmware;
 #[cfg(feature = "gateways")]

@@ -23,7 +23,7 @@ use crate::cluster::queries::{ANSWER_BYTES_MAX, PEER_QUERIES_MAX, Responder};
 pub(crate) const SUBJECT: &str = "request";
 
 /// The routes that a leaf serves for its hub. None of them changes keys, people or rules, or publishes.
-const SERVED: [(&str, &str); 35] = [
+const SERVED: [(&str, &str); 42] = [
     ("GET", "/healthz"),
     ("GET", "/api/v1/problems"),
     ("GET", "/api/v1/stats"),
@@ -35,6 +35,13 @@ const SERVED: [(&str, &str); 35] = [
     ("POST", "/api/v1/client/queue/drain"),
     ("GET", "/api/v1/actors"),
     ("GET", "/api/v1/rules"),
+    ("GET", "/api/v1/entities"),
+    ("DELETE", "/api/v1/entities/{kind}"),
+    ("GET", "/api/v1/entities/{kind}/key"),
+    ("DELETE", "/api/v1/entities/{kind}/key"),
+    ("GET", "/api/v1/entities/{kind}/parked"),
+    ("DELETE", "/api/v1/entities/{kind}/parked"),
+    ("POST", "/api/v1/entities/{kind}/parked/retry"),
     ("GET", "/api/v1/things"),
     ("GET", "/api/v1/things/{name}"),
     ("GET", "/api/v1/thing"),

@@ -24,7 +24,7 @@ const INTERNAL: &str = "tests/tidy/limits/internal.txt";
 const TRIALS: [&str; 4] = ["simulations/", "tests/", "node/cli/src/lab/", "/tests"];
 
 /// The sections of the page. A limit belongs to the section with the longest matching beginning of its path.
-const SECTIONS: [(&str, &[&str]); 16] = [
+const SECTIONS: [(&str, &[&str]); 17] = [
     (
         "MQTT, sessions and listeners",
         &["core/mqtt/", "core/model/src/topic", "core/flow/", "actors/", "node/src/mqtt/"],
@@ -81,6 +81,7 @@ const SECTIONS: [(&str, &[&str]); 16] = [
     ),
     ("Bridges", &["features/bridge/", "actors/src/shard/bridge/", "node/src/features/bridge/"]),
     ("Rules and modules", &["features/rules/", "node/src/features/rules/"]),
+    ("Entities", &["core/keyed/", "features/entities/", "node/src/features/entities/"]),
     ("Sinks", &["rules/sink", "node/src/features/sinks/"]),
     (
         "History",

@@ -104,6 +104,7 @@ fn sessions_and_cluster_state_never_cross() {
         PeerFrame::StateComplete,
         PeerFrame::Barrier { number: 1 },
         PeerFrame::RuleRoles(Bytes::new()),
+        PeerFrame::Keyed(Bytes::new()),
         PeerFrame::InterestSync(InterestSync::Versions { is_all: true, versions: Vec::new() }),
     ] {
         assert!(!crosses(&frame), "{frame:?}");

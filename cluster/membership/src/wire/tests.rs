@@ -157,6 +157,7 @@ fn every_frame() -> Vec<PeerFrame> {
         PeerFrame::Query(Bytes::from_static(b"{}")),
         PeerFrame::Firmware(Bytes::from_static(b"chunk")),
         PeerFrame::Health(Bytes::from_static(b"report")),
+        PeerFrame::Keyed(Bytes::from_static(b"piece")),
         PeerFrame::Registry(Bytes::from_static(b"opaque")),
     ]
 }

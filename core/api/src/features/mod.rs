@@ -22,6 +22,7 @@ macro_rules! list_field {
 pub mod backup;
 pub mod bridges;
 pub mod devices;
+pub mod entities;
 pub mod esp;
 pub mod firmware;
 pub mod fleet_shadows;
@@ -52,6 +53,7 @@ pub const GROUPS: &[Group] = &[
     history::GROUP,
     rules::GROUP,
     modules::GROUP,
+    entities::GROUP,
     sinks::GROUP,
     sources::GROUP,
     firmware::GROUP,

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::{DrainPhase, FeedEntry, FeedSpec, NodeView, NodesView};
+use outpost_keyed::choice::{Announcement, Choice, Role, Traits, View};
 use outpost_model::node_time::DateOffset;
 use outpost_model::{NodeId, Now, Time};
-use outpost_rule_sql::once::{Announcement, Choice, Role, Traits, View};
 use outpost_wasm::Catalog;
 use tracing::info;
 

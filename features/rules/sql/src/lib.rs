@@ -29,7 +29,6 @@ mod expression;
 mod functions;
 mod json;
 pub mod limits;
-pub mod once;
 mod operators;
 pub mod pasted;
 mod pattern;

@@ -144,6 +144,9 @@ impl NodeBackend {
             let unreadable = count(&figures, "/copy/unreadable");
             let rest = "of another member with an unknown number of messages";
             progress.holds.extend(Wait::counted("copies", unreadable, "disk", rest).into_api());
+            let sole = count(&figures, "/entities/sole_keys");
+            let rest = "of entities that no other member keeps";
+            progress.holds.extend(Wait::counted("entities", sole, "key", rest).into_api());
             progress.left_behind = Some(left_behind(&figures).into_api());
         }
         progress

@@ -29,7 +29,8 @@ use crate::system::clock;
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
 
 /// The subjects whose problems have no log lines of their own parts.
-const LOGGED: [&str; 6] = ["clients", "leaves", "messages", "queues", "shadows", "watches"];
+const LOGGED: [&str; 7] =
+    ["clients", "entities", "leaves", "messages", "queues", "shadows", "watches"];
 
 #[derive(Default)]
 pub(crate) struct Listing {

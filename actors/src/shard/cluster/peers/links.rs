@@ -434,6 +434,7 @@ impl Shard {
             | PeerFrame::Registry(_)
             | PeerFrame::Query(_)
             | PeerFrame::Health(_)
+            | PeerFrame::Keyed(_)
             | PeerFrame::Firmware(_) => {
                 return Err("the frame is not for the shard".to_owned());
             }

@@ -9,7 +9,6 @@ mod functions;
 mod held;
 mod jq;
 mod limits;
-mod once;
 mod pasted;
 mod random_state;
 mod random_text;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use outpost_keyed::choice::{Announcement, Choice, Role, Traits, View};
 use outpost_model::NodeId;
-use outpost_rule_sql::once::{Announcement, Choice, Role, Traits, View};
 use proptest::prelude::*;
 
 const RULE: u64 = 7;

@@ -1,4 +1,4 @@
-//! The choice of the one node that runs a rule for the whole cluster.
+//! The choice of the one node that runs a rule, or another job, for the whole cluster.
 //!
 //! Each node announces its [`Role`] in each such rule to the nodes that it reaches, and takes its next role from their
 //! announcements. An announcement is valid only while its link lasts.
@@ -44,6 +44,9 @@ pub struct Part {
     /// The rule allows the node, and the node has the rule's sinks and modules.
     #[n(1)]
     pub may_run: bool,
+    /// The epoch and the number of the node's copy of the state. The newest copy takes over.
+    #[n(2)]
+    pub copy: Option<(u64, u64)>,
 }
 
 /// The properties of a node that decide its rank.
@@ -120,7 +123,7 @@ impl Choice {
     /// `has_state`: this node has run the rule before its restart.
     pub fn new(rule: u64, has_state: bool, view: &View<'_>) -> Self {
         let role = if has_state { Role::Awaits(view.me.0) } else { Role::Free };
-        let part = Part { role, may_run: false };
+        let part = Part { role, may_run: false, copy: None };
         Self { rule, part, since_ms: view.now_ms, has_candidate: true }
     }
 
@@ -131,6 +134,10 @@ impl Choice {
     /// Whether no reachable node may run the rule, and no runner is expected back.
     pub fn is_stuck(&self) -> bool {
         self.part.role == Role::Free && !self.has_candidate
+    }
+
+    pub fn set_copy(&mut self, copy: Option<(u64, u64)>) {
+        self.part.copy = copy;
     }
 
     /// Takes the next role. Call it after each change of the view, and at least once a second.
@@ -244,11 +251,11 @@ impl Member {
     }
 
     /// The greatest takes a rule without a runner. The hash spreads the rules over equal nodes.
-    fn rank(&self, rule: u64) -> (bool, bool, bool, usize, u64, NodeId) {
+    fn rank(&self, rule: u64) -> impl Ord + use<> {
         let Traits { is_draining, is_public, links } = self.traits;
         let has_state = self.part.role == Role::Awaits(self.id.0);
         let lot = xxh3_64_with_seed(&self.id.0.to_be_bytes(), rule);
-        (!is_draining, has_state, is_public, links, lot, self.id)
+        (!is_draining, self.part.copy, has_state, is_public, links, lot, self.id)
     }
 
     /// Of two runners that meet, the greater stays.

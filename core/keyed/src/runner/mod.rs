@@ -1,0 +1,147 @@
+//! One run of the runner: the entries that it pulls from the sources, and its followers.
+
+mod followers;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use outpost_model::NodeId;
+
+pub(crate) use followers::Followers;
+
+use crate::frame::{Body, Entry, Header, Pull};
+use crate::marks::Marks;
+
+/// After the start of a run, the time for the sources to send their backlogs.
+const CATCH_UP_MS: u64 = 5_000;
+
+/// The next entry for the runner's work.
+#[derive(Debug, Clone, Copy)]
+pub struct Waiting<'a> {
+    pub source: NodeId,
+    /// The job's time at which the source has accepted the message.
+    pub accepted_ms: u64,
+    pub entry: &'a Entry,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Runner {
+    pub followers: Followers,
+    /// The term of the last stored commit.
+    pub stored_term: u64,
+    /// The monotonic time since which the runner hands over.
+    pub yields_since_ms: Option<u64>,
+    continues: Option<u64>,
+    /// `None` once the backlogs are handled.
+    catching_up_until_ms: Option<u64>,
+    inboxes: BTreeMap<NodeId, Inbox>,
+    /// The source whose entries come next. It changes when they are used up.
+    turn: NodeId,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Inbox {
+    /// Each with the job's time of its acceptance.
+    entries: VecDeque<(u64, Entry)>,
+    is_asked: bool,
+    is_all: bool,
+    released: Marks,
+}
+
+impl Runner {
+    pub fn new(stored_term: u64, continues: Option<u64>, now_ms: u64) -> Self {
+        Self {
+            followers: Followers::default(),
+            stored_term,
+            yields_since_ms: None,
+            continues,
+            catching_up_until_ms: Some(now_ms + CATCH_UP_MS),
+            inboxes: BTreeMap::new(),
+            turn: NodeId(0),
+        }
+    }
+
+    pub fn forget(&mut self, peer: NodeId) {
+        self.inboxes.remove(&peer);
+        self.followers.remove(peer);
+    }
+
+    /// The marks have moved without the entries, so each source is asked again.
+    pub fn forget_entries(&mut self) {
+        self.inboxes.clear();
+    }
+
+    /// An answer to a question of an earlier link may repeat entries, so only a source without waiting entries is heard.
+    pub fn handle_entries(
+        &mut self,
+        (source, handled): (NodeId, &Marks),
+        entries: Vec<Entry>,
+        is_all: bool,
+        time_ms: u64,
+    ) {
+        let Some(inbox) = self.inboxes.get_mut(&source).filter(|it| it.entries.is_empty()) else {
+            return;
+        };
+        let new = entries.into_iter().filter(|entry| !handled.covers(entry.life, entry.seq));
+        inbox.entries.extend(new.map(|entry| (time_ms.saturating_sub(entry.age_ms), entry)));
+        inbox.is_asked = false;
+        inbox.is_all = is_all;
+    }
+
+    pub fn peek(&self) -> Option<Waiting<'_>> {
+        let mut inboxes = self.inboxes.range(self.turn..).chain(self.inboxes.range(..self.turn));
+        inboxes.find_map(|(source, inbox)| {
+            let (accepted_ms, entry) = inbox.entries.front()?;
+            Some(Waiting { source: *source, accepted_ms: *accepted_ms, entry })
+        })
+    }
+
+    /// Moves the marks past the entry of [`Self::peek`].
+    pub fn take(&mut self, header: &mut Header) {
+        let Some(Waiting { source, entry, .. }) = self.peek() else { return };
+        header.marks.entry(source.0).or_default().advance(entry.life, entry.seq);
+        let entries = &mut self.inboxes.get_mut(&source).expect("it has the entry").entries;
+        entries.pop_front();
+        self.turn = if entries.is_empty() {
+            self.inboxes.range((Excluded(source), Unbounded)).next().map_or(NodeId(0), |it| *it.0)
+        } else {
+            source
+        };
+    }
+
+    pub fn is_catching_up(&self) -> bool {
+        self.catching_up_until_ms.is_some()
+    }
+
+    pub fn review_catch_up(&mut self, now_ms: u64) {
+        let is_dry = |inbox: &Inbox| inbox.is_all && inbox.entries.is_empty();
+        let is_done = !self.inboxes.is_empty() && self.inboxes.values().all(is_dry);
+        self.catching_up_until_ms.take_if(|until_ms| is_done || *until_ms <= now_ms);
+    }
+
+    /// The release and the question that are due for a source.
+    pub fn frames_for(
+        &mut self,
+        source: NodeId,
+        header: &Header,
+        is_held: bool,
+    ) -> impl Iterator<Item = Body> + use<> {
+        let inbox = self.inboxes.entry(source).or_default();
+        let stable = self.followers.stable().marks_of(source);
+        let release = (*stable != inbox.released).then(|| {
+            inbox.released = stable.clone();
+            Body::Release(stable.clone())
+        });
+        let pull = (inbox.entries.is_empty() && !inbox.is_asked).then(|| {
+            inbox.is_asked = true;
+            Body::Pull(Pull {
+                term: header.position.term,
+                continues: self.continues,
+                handled: header.marks_of(source).clone(),
+                needs_answer: !inbox.is_all,
+                is_held,
+            })
+        });
+        release.into_iter().chain(pull)
+    }
+}

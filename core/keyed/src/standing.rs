@@ -1,0 +1,143 @@
+//! Whether this node may run the job, by its copy and by the stands of the nodes that it reaches.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use outpost_model::NodeId;
+
+use crate::frame::{Header, Stand};
+use crate::marks::Marks;
+
+/// The share of the keepers that a runner must reach, itself included.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Needs {
+    /// Each side of a cut runs.
+    Any,
+    /// A lone keeper of three pauses. Either of two goes on, so an even split runs on both sides.
+    #[default]
+    Half,
+    /// At most one side runs, once the cut is noticed. With two keepers, the absence of either one pauses the job.
+    Majority,
+}
+
+/// The cluster as this node sees it now. The sets do not have this node.
+#[derive(Debug, Clone, Default)]
+pub struct View {
+    /// This node has the job's code.
+    pub keeps: bool,
+    pub needs: Needs,
+    /// This node decides alone, whichever keepers its copy lists.
+    pub is_alone: bool,
+    pub is_draining: bool,
+    /// The nodes that may have the code, also the absent ones.
+    pub members: BTreeSet<NodeId>,
+    /// The nodes that are known to have the code.
+    pub holders: BTreeSet<NodeId>,
+    /// The nodes that are forgotten, or known to be without the code now.
+    pub gone: BTreeSet<NodeId>,
+    /// This node has seeds, and has never met a member.
+    pub is_joining: bool,
+    /// The feed has used half of its room.
+    pub is_feed_short: bool,
+    /// The time for which an absent runner is awaited.
+    pub takeover_ms: u64,
+    pub now_ms: u64,
+    /// The node's clock for ages, which also counts while the node is down.
+    pub stamp_ms: u64,
+}
+
+/// The state of a job at one node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Standing {
+    Runs,
+    Follows(NodeId),
+    /// The runner is away, and may return.
+    Awaits(NodeId),
+    #[default]
+    Choosing,
+    /// This keeper reaches too few of the others.
+    Paused {
+        reached: usize,
+        keepers: usize,
+    },
+    /// The copy lacks so many released entries, and an absent keeper may have them.
+    Behind(u64),
+    /// No reachable node may run the job.
+    Stuck,
+}
+
+/// A linked node that has the job.
+#[derive(Debug, Clone)]
+pub(crate) struct Peer {
+    pub stand: Stand,
+    pub released: Marks,
+}
+
+pub(crate) struct Facts<'a> {
+    pub me: NodeId,
+    pub view: &'a View,
+    pub header: Option<&'a Header>,
+    pub peers: &'a BTreeMap<NodeId, Peer>,
+    pub released: &'a Marks,
+}
+
+impl View {
+    pub(crate) fn expects(&self, keeper: NodeId) -> bool {
+        !self.is_alone && !self.gone.contains(&keeper)
+    }
+}
+
+impl Facts<'_> {
+    pub fn is_keeper(&self) -> bool {
+        self.view.keeps && self.header.is_some_and(|it| it.keepers.contains(&self.me.0))
+    }
+
+    /// The marks of all entries that a reachable source has deleted.
+    pub fn all_released(&self) -> impl Iterator<Item = (NodeId, &Marks)> {
+        let of_peers = self.peers.iter().map(|(id, peer)| (*id, &peer.released));
+        of_peers.chain([(self.me, self.released)])
+    }
+
+    pub fn lacks(&self, header: Option<&Header>) -> u64 {
+        let lacks = |(source, released): (NodeId, &Marks)| {
+            header.map_or(Marks::NONE, |header| header.marks_of(source)).lacks(released)
+        };
+        self.all_released().map(lacks).fold(0, u64::saturating_add)
+    }
+
+    /// A keeper leaves the list only on evidence. Absence is none.
+    pub fn still_keeps(&self, keeper: NodeId) -> bool {
+        self.peers.get(&keeper).map_or(self.view.expects(keeper), |it| it.stand.keeps)
+    }
+
+    /// `None`: this node reaches enough keepers.
+    pub fn pause(&self) -> Option<Standing> {
+        let listed = self.header.filter(|_| self.is_keeper())?.keepers();
+        let others: Vec<_> = listed.filter(|it| *it != self.me && self.still_keeps(*it)).collect();
+        let reached = 1 + others.iter().filter(|it| self.peers.contains_key(it)).count();
+        let keepers = 1 + others.len();
+        let is_enough = match self.view.needs {
+            Needs::Any => true,
+            Needs::Half => 2 * reached >= keepers,
+            Needs::Majority => 2 * reached > keepers,
+        };
+        (!is_enough).then_some(Standing::Paused { reached, keepers })
+    }
+
+    /// A copy that lacks released entries runs only when no holder of the code can have a better one.
+    pub fn is_behind(&self, lacks: u64) -> bool {
+        let is_better = |peer: &Peer| peer.stand.keeps && peer.stand.lacks < lacks;
+        lacks > 0 && (!self.reaches(&self.view.holders) || self.peers.values().any(is_better))
+    }
+
+    /// Whether a node that is no keeper may begin the state, or go on with a copy whose keepers have lost theirs. `has_waited`: members
+    /// that have not spoken yet have had their time.
+    pub fn may_found(&self, lacks: u64, has_waited: bool) -> bool {
+        let is_known = has_waited || (!self.view.is_joining && self.reaches(&self.view.members));
+        let is_rival = |peer: &Peer| peer.stand.is_keeper && peer.stand.lacks <= lacks;
+        is_known && self.reaches(&self.view.holders) && !self.peers.values().any(is_rival)
+    }
+
+    fn reaches(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        nodes.iter().all(|node| self.peers.contains_key(node))
+    }
+}

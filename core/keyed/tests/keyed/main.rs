@@ -1,0 +1,6 @@
+//! The choice of a runner, and a model of whole jobs under faults.
+
+mod choice;
+mod model;
+mod schedules;
+mod stories;

@@ -1,0 +1,6 @@
+//! The engine under a lone job, the topics of kinds, and the plans of nodes.
+
+mod limits;
+mod node;
+mod plans;
+mod runs;
