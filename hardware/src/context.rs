@@ -6,10 +6,10 @@ use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
-use outpost_peripherals::plant::Holder;
 use tokio::sync::broadcast;
 
 use crate::device::OutputsRow;
+use crate::holders::Holders;
 use crate::{Boards, Event, Policy, SharedBus};
 
 /// Events that may wait for an exporter. Lower: a burst of readings makes exporters start again; higher: 100 bytes each.
@@ -29,13 +29,10 @@ pub(crate) struct Context {
     pub totals: parking_lot::Mutex<BTreeMap<String, i64>>,
     /// The newest state of the outputs of each device, which outlives the device in the same way.
     pub outputs: parking_lot::Mutex<BTreeMap<String, OutputsRow>>,
-    /// By device and resource. `None` until the rules are read.
-    pub holders: parking_lot::Mutex<Option<BTreeMap<String, Holders>>>,
+    pub holders: parking_lot::Mutex<Holders>,
     /// The rules whose last command a pin has lost.
     pub resets: parking_lot::Mutex<BTreeSet<String>>,
 }
-
-pub(crate) type Holders = BTreeMap<String, Holder>;
 
 #[derive(Default)]
 pub(crate) struct Counters {
@@ -56,10 +53,6 @@ impl Counters {
 }
 
 impl Context {
-    pub fn holders_of(&self, device: &str) -> Option<Holders> {
-        Some(self.holders.lock().as_ref()?.get(device).cloned().unwrap_or_default())
-    }
-
     pub fn now_ms(&self) -> u64 {
         self.epoch.elapsed().as_millis() as u64
     }

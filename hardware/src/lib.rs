@@ -22,6 +22,7 @@ pub mod driver;
 pub mod drivers;
 pub mod edgex;
 pub mod export;
+mod holders;
 mod kernel;
 mod listen;
 pub mod modbus;

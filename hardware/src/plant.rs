@@ -1,10 +1,9 @@
 //! The devices of a node as its rules see them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use outpost_model::Reading;
-use outpost_peripherals::plant::{Demand, Holder, Plant, split_name};
+use outpost_peripherals::plant::{Demand, Holder, Plant, holder_in_words, split_name};
 
 use crate::Hardware;
 use crate::device::Device;
@@ -54,9 +53,11 @@ impl Plant for Hardware {
     fn check_hold(&self, output: &str, rule: &str) -> Result<(), String> {
         let (device, resource) = self.resource_named(output)?;
         device.check_hold(resource)?;
-        let holders = self.context.holders_of(&device.config.name).unwrap_or_default();
+        let holders = self.context.holders.lock().of_device(&device.config.name);
         match holders.get(resource).filter(|holder| holder.rule != rule) {
-            Some(other) => Err(format!("rule {} holds it; an output has one holder", other.rule)),
+            Some(other) => {
+                Err(format!("{} holds it; an output has one holder", holder_in_words(&other.rule)))
+            }
             None => Ok(()),
         }
     }
@@ -72,22 +73,12 @@ impl Plant for Hardware {
         self.find_device(is_beside).map_or(Ok(()), |_| Err("this node has no such device".into()))
     }
 
-    fn set_holders(&self, mut holders: Vec<Holder>) {
-        let mut present = self.context.holders.lock();
-        let is_present = |holder: &Holder| {
-            let (device, resource) = holder.output.split_once('/').unwrap_or_default();
-            let known = present.as_ref().and_then(|all| all.get(device)?.get(resource));
-            known.is_some_and(|known| known.rule == holder.rule)
-        };
-        // Of two rules for one output, the last one counts.
-        holders.sort_by_key(|holder| (holder.is_enabled, is_present(holder)));
-        let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for holder in holders {
-            if let Ok((device, resource)) = split_name(&holder.output) {
-                all.entry(device.to_owned()).or_default().insert(resource.to_owned(), holder);
-            }
-        }
-        *present = Some(all);
+    fn set_holders(&self, holders: Vec<Holder>) {
+        self.context.holders.lock().set_rules(holders);
+    }
+
+    fn set_outputs_of_actor(&self, actor: &str, outputs: &[String]) {
+        self.context.holders.lock().set_actor(actor, outputs);
     }
 
     fn hold(&self, output: &str, rule: &str, demand: Demand, lease_ms: u64) -> Result<(), String> {

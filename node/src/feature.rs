@@ -121,7 +121,7 @@ pub struct WiredDevice {
 /// Lists the wired devices of a configuration. The call may read files.
 pub type WiredDevices = fn(&Config) -> Vec<WiredDevice>;
 
-/// The running wired devices of this node, for its rules.
+/// The running wired devices of this node, for its rules and actors.
 pub trait WiredPlant: Send + Sync {
     fn plant(&self) -> &dyn Plant;
 
@@ -307,6 +307,6 @@ pub trait Feature: Send + Sync + 'static {
 }
 
 /// Builds the feature with the actors of an embedding program.
-pub type Program = Arc<dyn Fn(&Context<'_>) -> Arc<dyn Feature> + Send + Sync>;
+pub type Program = Arc<dyn Fn(&Context<'_>, Arc<dyn WiredPlant>) -> Arc<dyn Feature> + Send + Sync>;
 
 pub type Features = Arc<[Arc<dyn Feature>]>;

@@ -16,7 +16,7 @@ mod mailboxes;
 mod node;
 mod supervision;
 
-fn builder(folder: &Path) -> Builder {
+pub fn builder(folder: &Path) -> Builder {
     Node::builder()
         .set("node.data_dir", &folder.join("data").display().to_string())
         .set("listen.mqtt.bind", "127.0.0.1:0")

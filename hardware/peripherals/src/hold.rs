@@ -182,7 +182,7 @@ impl<V: Clone + PartialEq + Display> Hold<V> {
 
     /// Call this before each other call that follows a pause.
     pub fn handle_timeout(&mut self, now_ms: u64) {
-        const NO_VALUE: &str = "the rule has given no value in time";
+        const NO_VALUE: &str = "it has given no value in time";
         self.now_ms = now_ms;
         match &mut self.lease {
             Lease::Awaited(cause) if now_ms >= self.began_ms + FIRST_DEMAND_MS_MAX => {

@@ -13,8 +13,11 @@ pub trait Plant: Send + Sync {
     /// The reason why a command on this topic would reach no writable resource. The topics of other devices pass.
     fn check_command(&self, topic: &str) -> Result<(), String>;
 
-    /// Replaces all holders. An output without a holder returns to its safe value, and is then released.
+    /// Replaces the holders among the rules. An output without a holder returns to its safe value, and is then released.
     fn set_holders(&self, holders: Vec<Holder>);
+
+    /// Replaces the outputs that an actor holds. Its name is that of its mailbox.
+    fn set_outputs_of_actor(&self, actor: &str, outputs: &[String]);
 
     /// Takes one evaluation of a holder, which counts for so long.
     fn hold(&self, output: &str, rule: &str, demand: Demand, lease_ms: u64) -> Result<(), String>;
@@ -26,10 +29,11 @@ pub trait Plant: Send + Sync {
     fn take_resets(&self) -> Vec<String>;
 }
 
-/// A rule that holds an output.
+/// A rule or an actor that holds an output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
     pub output: String,
+    /// The name of the rule, or of the actor's mailbox.
     pub rule: String,
     /// The node writes the value again whenever the unit leaves it.
     pub insists: bool,
@@ -67,6 +71,8 @@ impl Plant for NoPlant {
 
     fn set_holders(&self, _: Vec<Holder>) {}
 
+    fn set_outputs_of_actor(&self, _: &str, _: &[String]) {}
+
     fn hold(&self, _: &str, _: &str, _: Demand, _: u64) -> Result<(), String> {
         Err(NO_DEVICES.to_owned())
     }
@@ -78,6 +84,11 @@ impl Plant for NoPlant {
     fn take_resets(&self) -> Vec<String> {
         Vec::new()
     }
+}
+
+/// A holder in a sentence: `rule fill`, or `actor pump` for `$actor/pump`.
+pub fn holder_in_words(name: &str) -> String {
+    name.strip_prefix("$actor/").map_or_else(|| format!("rule {name}"), |it| format!("actor {it}"))
 }
 
 /// The device and the resource of a name such as `tank/level`.

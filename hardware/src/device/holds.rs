@@ -1,9 +1,9 @@
-//! The outputs that rules hold. [`outpost_peripherals::hold`] decides, and this file connects it to holders, readings and the driver.
+//! The outputs that rules and actors hold. [`outpost_peripherals::hold`] decides, and this file connects it to holders, readings and the driver.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use outpost_peripherals::hold::{Hold, Memory, Terms, Trouble};
-use outpost_peripherals::plant::Demand;
+use outpost_peripherals::plant::{Demand, holder_in_words};
 use tracing::{info, warn};
 
 use super::outcomes::{Command, Order, Sender};
@@ -39,7 +39,7 @@ impl Device {
         };
         let demand = match demand {
             Demand::Value(payload) => level(&payload).map_or_else(
-                |why| Demand::Safe(format!("the rule gives {payload:.64?}, and {why}")),
+                |why| Demand::Safe(format!("it gives {payload:.64?}, and {why}")),
                 Demand::Value,
             ),
             Demand::Keep => Demand::Keep,
@@ -48,7 +48,7 @@ impl Device {
         // The last device of this name may still be stopping.
         let Some(held) = inner.outputs.holds.get_mut(resource) else { return Ok(()) };
         if held.rule != rule {
-            return Err(format!("rule {} holds it", held.rule));
+            return Err(format!("{} holds it", holder_in_words(&held.rule)));
         }
         held.hold.handle_timeout(now_ms);
         held.hold.handle_demand(demand, now_ms.saturating_add(lease_ms));
@@ -60,7 +60,8 @@ impl Device {
     pub fn auto(&self, resource: &str) -> Result<bool, String> {
         let inner = &mut *self.inner.lock();
         let held = inner.outputs.holds.get_mut(resource);
-        let held = held.ok_or_else(|| format!("no rule holds {}/{resource}", self.config.name))?;
+        let held =
+            held.ok_or_else(|| format!("no rule or actor holds {}/{resource}", self.config.name))?;
         let was_in_hand = held.hold.handle_auto();
         self.review_holds(inner);
         Ok(was_in_hand)
@@ -99,11 +100,14 @@ impl Device {
         Ok(())
     }
 
-    /// Begins and releases holds as the rules of the node have them. Before the rules are read, the stored holds stay.
+    /// Begins and releases holds as the rules and actors of the node have them. Before the rules are read, the stored holds stay.
     pub(super) fn follow_holders(&self, inner: &mut Inner) {
-        let holders = self.context.holders_of(&self.config.name);
-        let Some(holders) = holders.filter(|_| inner.outputs.is_open() && !inner.is_ending) else {
+        if !inner.outputs.is_open() || inner.is_ending {
             return;
+        }
+        let (holders, is_complete) = {
+            let all = self.context.holders.lock();
+            (all.of_device(&self.config.name), all.is_complete())
         };
         let now_ms = self.context.now_ms();
         for (resource, holder) in &holders {
@@ -115,7 +119,9 @@ impl Device {
         }
         for (resource, held) in &mut inner.outputs.holds {
             let Some(holder) = holders.get(resource) else {
-                held.hold.handle_release();
+                if is_complete {
+                    held.hold.handle_release();
+                }
                 continue;
             };
             held.rule.clone_from(&holder.rule);
@@ -185,10 +191,11 @@ impl Device {
     pub(super) fn check_holder(inner: &Inner, order: &Order, value: &Value) -> Result<(), String> {
         let resource = &order.resource;
         let Some(Held { rule, .. }) = inner.outputs.holds.get(resource) else { return Ok(()) };
+        let holder = holder_in_words(rule);
         match order.sender {
-            Sender::Rule(_) | Sender::Start => Err(format!("rule {rule} holds {resource}")),
+            Sender::Rule(_) | Sender::Start => Err(format!("{holder} holds {resource}")),
             _ => inner.topics.level(resource, value).map(drop).map_err(|why| {
-                format!("rule {rule} holds {resource}, so it takes only lasting values: {why}")
+                format!("{holder} holds {resource}, so it takes only lasting values: {why}")
             }),
         }
     }
@@ -245,7 +252,7 @@ impl Device {
             self.context.counters.hold_troubles.fetch_add(1, Relaxed);
             warn!("output {output} {}", describe(trouble, held));
         } else {
-            info!("output {output} follows rule {} again", held.rule);
+            info!("output {output} follows {} again", holder_in_words(&held.rule));
         }
         held.logged = kind;
     }
@@ -257,21 +264,21 @@ fn is_failure(trouble: &Trouble<'_, Value>) -> bool {
 }
 
 fn describe(trouble: &Trouble<'_, Value>, held: &Held) -> String {
-    let rule = &held.rule;
+    let holder = holder_in_words(&held.rule);
     let target = held.hold.target();
     match trouble {
         Trouble::Hand(hand) => {
             let wants = target.map_or_else(|| "holds it".to_owned(), |it| format!("wants {it}"));
-            format!("is in hand, because {}; rule {rule} {wants}", hand.cause)
+            format!("is in hand, because {}; {holder} {wants}", hand.cause)
         }
-        Trouble::Unconfirmed(value) => format!("has not confirmed {value} for rule {rule}"),
+        Trouble::Unconfirmed(value) => format!("has not confirmed {value} for {holder}"),
         Trouble::Fallen(cause) => match target {
-            Some(safe) => format!("has its safe value {safe} in place of rule {rule}: {cause}"),
-            None => format!("keeps its value without rule {rule}: {cause}"),
+            Some(safe) => format!("has its safe value {safe} in place of {holder}: {cause}"),
+            None => format!("keeps its value without {holder}: {cause}"),
         },
         Trouble::Overruled => {
-            format!("was started at the unit, and has got its safe value again for rule {rule}")
+            format!("was started at the unit, and has got its safe value again for {holder}")
         }
-        Trouble::Unread => format!("has no reading, so rule {rule} cannot set it"),
+        Trouble::Unread => format!("has no reading, so {holder} cannot set it"),
     }
 }

@@ -122,9 +122,9 @@ impl Builder {
         let parts = Mutex::new((self.actors, self.functions));
         let built = Arc::new(OnceLock::new());
         let of_hook = Arc::clone(&built);
-        let program = move |node: &Context<'_>| -> Arc<dyn Feature> {
+        let program = move |node: &Context<'_>, wired| -> Arc<dyn Feature> {
             let (actors, functions) = std::mem::take(&mut *parts.lock());
-            of_hook.get_or_init(|| Actors::new(node, actors, functions)).clone()
+            of_hook.get_or_init(|| Actors::new(node, wired, actors, functions)).clone()
         };
         let hooks = Hooks { program: Some(Arc::new(program)), kinds, ..Hooks::default() };
         let running = outpost_node::Node::start_from(config, self.sources, hooks);

@@ -96,6 +96,13 @@ impl Builder {
             Arc::new(features::hardware::Devices::new(node, &hooks.boards, &sources.drivers)?);
         #[cfg(feature = "hardware")]
         all.push(hardware.clone());
+        #[cfg(feature = "hardware")]
+        let plant = hardware.plant();
+        #[cfg(not(feature = "hardware"))]
+        let plant: Arc<dyn crate::feature::WiredPlant> =
+            Arc::new(outpost_peripherals::plant::NoPlant);
+        #[cfg(not(feature = "rules"))]
+        plant.plant().set_holders(Vec::new());
         all.push(Arc::new(features::bridge::Bridges::new(node)?));
         #[cfg(feature = "sinks")]
         all.push(Arc::new(features::sinks::SinkFeature::new(node)?));
@@ -121,11 +128,10 @@ impl Builder {
             use features::rules::{RuleFeature, modules::Modules};
             let modules = Modules::open(node.live, node.registry, node.audit).await;
             #[cfg(feature = "hardware")]
-            let (wired, plant) = (features::hardware::wired_devices, hardware.plant());
+            let wired = features::hardware::wired_devices;
             #[cfg(not(feature = "hardware"))]
-            let (wired, plant): (crate::feature::WiredDevices, _) =
-                (|_| Vec::new(), Arc::new(outpost_peripherals::plant::NoPlant));
-            all.push(Arc::new(RuleFeature::new(node, &modules, wired, plant)));
+            let wired: crate::feature::WiredDevices = |_| Vec::new();
+            all.push(Arc::new(RuleFeature::new(node, &modules, wired, Arc::clone(&plant))));
             all.push(Arc::new(modules));
         }
         #[cfg(feature = "firmware")]
@@ -140,7 +146,7 @@ impl Builder {
         all.push(Arc::new(features::device_health::DeviceHealthFeature::new(node)));
         let devices = features::devices::DevicesFeature::new(node, &all);
         all.push(Arc::new(devices));
-        all.extend(hooks.program.iter().map(|build| build(node)));
+        all.extend(hooks.program.iter().map(|build| build(node, Arc::clone(&plant))));
         let backups = features::backup::Backups::new(node, &all);
         all.push(Arc::new(backups));
         let sites = features::sites::SitesFeature::new(node, &all);

@@ -82,17 +82,19 @@ export function outputs(unit, shadow, node) {
   ]);
 }
 
-/** The rule that holds an output, and the way back from hand. */
+/** The rule or actor that holds an output, and the way back from hand. */
 function holder(name, { holder: rule, hand, wanted }, node) {
   if (!rule) return null;
-  const link = ui.link(rule, "rules", { name: rule });
+  const actor = rule.match(/^\$actor\/(.*)/)?.[1];
+  const link = actor ?? ui.link(rule, "rules", { name: rule });
   const key = `${name} holder`;
   if (!hand) return h("p.holder", { key }, "Held by ", link, ". Setting it takes it in hand.");
   const wants = wanted == null ? "" : ` wants ${reading(wanted)}`;
   const giveBack = dangerButton("Give back", `Give ${name} back to ${rule}? It may start.`, () =>
     post("cluster/hardware/auto", { node, output: name }),
   );
-  const text = [`In hand, because ${hand}. Rule `, link, `${wants || " holds it"}. `];
+  const kind = actor ? "Actor" : "Rule";
+  const text = [`In hand, because ${hand}. ${kind} `, link, `${wants || " holds it"}. `];
   return h("p.holder.warn", { key }, text, hasRole("operator") && giveBack);
 }
 

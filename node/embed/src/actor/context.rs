@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use outpost_actors::shard::LocalPublish;
 use outpost_model::MessageProperties;
+use outpost_model::node_time::whole_ms;
+use outpost_peripherals::plant::Demand;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -96,6 +98,18 @@ impl Context {
         let properties = MessageProperties { correlation_data, ..MessageProperties::default() };
         let reply = LocalPublish::new(topic.clone(), to_json(value)?);
         self.publish_checked(LocalPublish { properties: Some(Box::new(properties)), ..reply }).await
+    }
+
+    /// Gives a value to an output of [`Mailbox::holds`], written as on its topic `set`. The value counts for the time of the lease, so
+    /// call this again from a timer. When the actor hangs or keeps failing, the lease ends, and the node writes the safe value.
+    pub fn hold(&self, output: &str, value: &str, lease: Duration) -> Result<(), Error> {
+        let refused = |why| Error::Refused(format!("{} cannot hold {output}: {why}", self.name()));
+        if !self.entry.mailbox.outputs.iter().any(|own| own == output) {
+            return Err(refused("name the output in Mailbox::holds".to_owned()));
+        }
+        let demand = Demand::Value(value.to_owned());
+        let plant = self.actors.wired.plant();
+        plant.hold(output, &self.entry.client.name, demand, whole_ms(lease)).map_err(refused)
     }
 
     /// Calls [`Actor::handle_timer`] once, after this time. It replaces a timer of the same name.

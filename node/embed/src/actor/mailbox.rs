@@ -8,6 +8,7 @@ use outpost_actors::reserved::refusal;
 use outpost_actors::shard::ALARM_EVENTS;
 use outpost_model::TopicFilter;
 use outpost_model::topic::pattern_matches;
+use outpost_peripherals::plant::split_name;
 use outpost_shadow::ShadowKey;
 
 use crate::requests::REPLY_PREFIX;
@@ -44,6 +45,7 @@ pub struct Mailbox {
     /// Each shadow with the topic of its deltas.
     pub(super) shadows: Vec<(ByteString, ShadowKey)>,
     has_health: bool,
+    pub(super) outputs: Vec<String>,
     replies: Vec<ByteString>,
     attempts_max: Option<u32>,
 }
@@ -73,6 +75,13 @@ impl Mailbox {
     /// Adds the failures and recoveries of devices, for [`Actor::handle_health`](crate::Actor::handle_health).
     pub fn health(mut self) -> Self {
         self.has_health = true;
+        self
+    }
+
+    /// Makes the actor the holder of a wired output of this node, such as `pump/run`. The output has its safe value unless
+    /// [`Context::hold`](crate::Context::hold) gives it another one, and is free again when the actor stops.
+    pub fn holds(mut self, output: &str) -> Self {
+        self.outputs.push(output.to_owned());
         self
     }
 
@@ -115,6 +124,7 @@ impl Mailbox {
             key.wrong_name()
                 .map_or(Ok(()), |why| Err(format!("the shadow of {:?}: {why}", key.thing)))?;
         }
+        self.outputs.iter().try_for_each(|output| split_name(output).map(drop))?;
         if self.attempts_max == Some(0) {
             return Err("attempts_max is 0; a message needs at least one attempt".into());
         }

@@ -14,7 +14,7 @@ use outpost_actors::ports::ACTOR_CLIENTS;
 use outpost_actors::shard::ActorInfo;
 use outpost_actors::tree::{ChildSpec, Life, TaskGroup, TreeMsg};
 use outpost_node::config::LiveConfig;
-use outpost_node::feature::{APPLICATION, Context, Feature};
+use outpost_node::feature::{APPLICATION, Context, Feature, WiredPlant};
 use outpost_problems::ListedProblem;
 use outpost_store::disk::DiskStore;
 use parking_lot::Mutex;
@@ -69,6 +69,7 @@ pub(crate) type Function = (String, Box<dyn Fn(Client) -> BoxFuture<'static, ()>
 pub(crate) struct Actors {
     me: Weak<Self>,
     pub(crate) client: Client,
+    pub(super) wired: Arc<dyn WiredPlant>,
     config: LiveConfig,
     store: Weak<DiskStore>,
     tree: OnceLock<ActorRef<TreeMsg>>,
@@ -85,10 +86,16 @@ pub(crate) struct Actors {
 }
 
 impl Actors {
-    pub(crate) fn new(node: &Context<'_>, specs: Vec<Spec>, functions: Vec<Function>) -> Arc<Self> {
+    pub(crate) fn new(
+        node: &Context<'_>,
+        wired: Arc<dyn WiredPlant>,
+        specs: Vec<Spec>,
+        functions: Vec<Function>,
+    ) -> Arc<Self> {
         Arc::new_cyclic(|me| Self {
             me: me.clone(),
             client: Client::new(node),
+            wired,
             config: node.live.clone(),
             store: Arc::downgrade(node.store),
             tree: OnceLock::new(),
@@ -159,7 +166,10 @@ impl Actors {
         let number = self.spawns.fetch_add(1, Ordering::Relaxed);
         let entry = Entry::new((name.clone(), number), mailbox, client, attempts);
         match self.entries.lock().as_mut().ok_or(Error::Unavailable)?.entry(name) {
-            btree_map::Entry::Vacant(place) => Ok(Arc::clone(place.insert(Arc::new(entry)))),
+            btree_map::Entry::Vacant(place) => {
+                self.set_outputs(&entry, &entry.mailbox.outputs);
+                Ok(Arc::clone(place.insert(Arc::new(entry))))
+            }
             btree_map::Entry::Occupied(_) => {
                 Err(refused(&entry.name, "an actor of this name runs"))
             }
@@ -189,7 +199,14 @@ impl Actors {
             |all: &BTreeMap<_, _>| all.get(&entry.name).is_some_and(|it| Arc::ptr_eq(it, entry));
         if entries.as_ref().is_none_or(is_listed) {
             entries.as_mut().map(|all| all.remove(&entry.name));
+            self.set_outputs(entry, &[]);
             self.tell_tree(TreeMsg::Remove(ROLE, entry.name.clone()));
+        }
+    }
+
+    fn set_outputs(&self, entry: &Entry, outputs: &[String]) {
+        if !entry.mailbox.outputs.is_empty() {
+            self.wired.plant().set_outputs_of_actor(&entry.client.name, outputs);
         }
     }
 

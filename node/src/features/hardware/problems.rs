@@ -23,7 +23,7 @@ fn of_output(device: &str, output: &OutputStatus) -> Option<ListedProblem> {
     let name = name.trim_end_matches('/');
     let remedy = match (&output.hand, &output.holder) {
         (Some(_), _) => format!("when the machine may run: outpost hardware auto {name}"),
-        (_, Some(_)) => format!("check the unit and the inputs of the rule; {LIST}"),
+        (_, Some(_)) => format!("check the unit and the inputs of its holder; {LIST}"),
         _ => format!("send the command again; `outpost hardware retry {device}` forgets it"),
     };
     Some(problem(

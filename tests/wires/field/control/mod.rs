@@ -1,5 +1,6 @@
 //! Rules that switch things. The unit's registers are the judge.
 
+mod actors;
 mod afar;
 mod commands;
 mod holds;
