@@ -169,10 +169,10 @@ impl Node {
             self.miscount = crate::checkers::recount::compare(&self.disk, &config, now);
         }
         let store: Arc<dyn Store> = self.disk.clone();
-        let mut shard = Shard::open(config, Arc::new(OpenGate), store, now)
+        let mut shard = Shard::open(config, Arc::new(OpenGate), Arc::clone(&store), now)
             .expect("reads of a memory store do not fail");
         if let Some(rules) = &mut self.rules {
-            rules.start(&self.name, &mut shard, &*self.disk, random, now);
+            rules.start(&self.name, &mut shard, &store, random, now);
         }
         let config = ShadowConfig {
             node: self.id,

@@ -1,6 +1,7 @@
 //! The rules of a node, and a sink that takes their results. One rule copies each message, and one adds them up in windows.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use outpost_actors::shard::{FeedSpec, Shard};
 use outpost_model::{Now, Time};
@@ -60,11 +61,19 @@ enum Phase {
 struct Dice(Random, u64);
 
 impl Rules {
-    pub fn start(&mut self, node: &str, shard: &mut Shard, store: &dyn Store, seed: u64, now: Now) {
+    pub fn start(
+        &mut self,
+        node: &str,
+        shard: &mut Shard,
+        store: &Arc<dyn Store>,
+        seed: u64,
+        now: Now,
+    ) {
         let settings = Settings {
             node: node.to_owned(),
             sinks: ["archive".to_owned()].into(),
-            state: StateLimits { bytes: 1 << 20, keys: 1_000 },
+            // After a start, most rows are read from the disk.
+            state: StateLimits { bytes: 1 << 20, keys: 2, disk_bytes: 1 << 30 },
             message_cpu_ms_max: 100,
             message_bytes_max: 1 << 20,
             aside_messages_max: None,

@@ -119,7 +119,7 @@ async fn test_trace_and_why_agree_with_the_running_rule_and_its_limits() {
     .await;
     assert!(rule("why new", "").await.contains("no message on in has reached the rule"));
 
-    // The second device displaces the first one's state, so its equal value counts as changed.
+    // The second device displaces the first one's state from memory, which changes no verdict.
     let messages = [("a", 5), ("a", 5), ("b", 5), ("a", 5), ("a", 2)];
     let mut lines = String::new();
     for (id, t) in messages {
@@ -128,16 +128,18 @@ async fn test_trace_and_why_agree_with_the_running_rule_and_its_limits() {
         let device = super::Client::connect(node.mqtt(), super::Options::v5(id)).await;
         device.publish("in", &json!({ "t": t }).to_string(), 1).await;
     }
-    reaches(node.http(), "new", "/counts/filtered", 2).await;
+    reaches(node.http(), "new", "/counts/filtered", 3).await;
     let verdicts = |list: &serde_json::Value| {
         list.as_array().unwrap().iter().map(|one| one["verdict"].clone()).collect::<Vec<_>>()
     };
     let tested: serde_json::Value =
         serde_json::from_str(&rule("test --rule new --json", &lines).await).unwrap();
     let traced = http::get(node.http(), "/api/v1/rules/new/trace").await.1;
-    assert_eq!(verdicts(&tested["verdicts"]), ["fired", "filtered", "fired", "fired", "filtered"]);
+    assert_eq!(
+        verdicts(&tested["verdicts"]),
+        ["fired", "filtered", "fired", "filtered", "filtered"]
+    );
     assert_eq!(verdicts(&traced["trace"]), verdicts(&tested["verdicts"]));
-    assert!(tested["verdicts"][2]["reasons"][0].as_str().unwrap().contains("rules.state_keys_max"));
     assert!(rule("why new", "").await.contains("t > 3 is false: t is 2"));
     assert!(rule("why new -t other", "").await.contains("does not match in"));
 

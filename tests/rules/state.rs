@@ -124,3 +124,69 @@ async fn each_message_meets_exactly_one_version_while_a_rule_is_replaced() {
     }
     node.stop().await;
 }
+
+#[e2e]
+async fn more_devices_than_fit_in_memory_have_exact_windows_and_series_over_a_restart() {
+    const DEVICES: u64 = 300;
+    let sql = "SELECT d, sum(v) AS total, lag(v) OVER (PARTITION BY d) AS before FROM 'in' GROUP BY d, COUNTWINDOW(3)";
+    let mut node = TestNode::start().await;
+    add(node.http(), "sum", sql, "out").await;
+    for v in [1, 10] {
+        node.reload(|config| config.rules.state_keys_max = 7).await;
+        let device = Client::connect(node.mqtt(), Options::v5("device")).await;
+        for d in 0..DEVICES {
+            device.publish("in", &json!({ "d": d, "v": v + d }).to_string(), 1).await;
+        }
+        reaches(node.http(), "sum", "/queued", 0).await;
+        node = node.restart().await;
+    }
+    let mut client = listener(node.mqtt(), "out").await;
+    for d in 0..DEVICES {
+        client.publish("in", &json!({ "d": d, "v": 100 }).to_string(), 1).await;
+        let result = json!({ "d": d, "total": 111 + 2 * d, "before": 10 + d });
+        assert_eq!(next_json(&mut client).await, result);
+    }
+    node.stop().await;
+}
+
+#[e2e]
+async fn a_full_state_sets_new_keys_aside_and_goes_on_with_the_others() {
+    let node = TestNode::start().await;
+    node.reload(|config| {
+        config.rules.state_bytes_max = 1_024;
+        config.rules.state_disk_bytes_max = 1_024;
+    })
+    .await;
+    let sql = "SELECT d FROM 'in' WHERE lag(d) OVER (PARTITION BY d) >= 0";
+    add(node.http(), "again", sql, "out").await;
+    let mut client = listener(node.mqtt(), "out").await;
+    for d in (0..20).chain([0]) {
+        client.publish("in", &json!({ "d": d }).to_string(), 1).await;
+    }
+    assert_eq!(next_json(&mut client).await, json!({ "d": 0 }));
+    let rule = status(node.http(), "again").await;
+    let refused = 20 - rule["state_keys"].as_u64().unwrap();
+    assert!(refused > 0 && rule["aside"] == refused && rule["counts"]["state_refused"] == refused);
+    assert!(rule["last_error"].as_str().unwrap().contains("rules.state_disk_bytes_max"));
+    node.stop().await;
+}
+
+#[e2e]
+async fn new_sql_reports_the_open_windows_as_partial_and_sends_no_command() {
+    let node = TestNode::start().await;
+    let actions = ["out/pump/set", "out/sum"].map(|topic| json!({ "publish": { "topic": topic } }));
+    let rule = json!({ "sql": SUM, "dialect": "aws", "actions": actions });
+    assert_eq!(super::put(node.http(), "sum", &rule).await.0, 200);
+    let mut client = listener(node.mqtt(), "out/#").await;
+    for v in [1, 2] {
+        client.publish("in", &json!({ "v": v }).to_string(), 1).await;
+    }
+    reaches(node.http(), "sum", "/counts/collected", 2).await;
+    add(node.http(), "sum", "SELECT v FROM 'in'", "out/new").await;
+    client.publish("in", r#"{"v":4}"#, 1).await;
+    let partial = r#"{"n":2,"total":3,"partial":true}"#;
+    assert_eq!(<[String; 2]>::from(client.next_text().await), ["out/sum", partial]);
+    assert_eq!(next_json(&mut client).await, json!({ "v": 4 }));
+    assert_eq!(status(node.http(), "sum").await["counts"]["windows_partial"], 1);
+    node.stop().await;
+}

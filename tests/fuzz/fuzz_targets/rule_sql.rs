@@ -7,7 +7,7 @@ use outpost_rule_sql::{
     Dialect, Event, Expression, Mended, NoHost, Plan, State, StateLimits, Wired,
 };
 
-const LIMITS: StateLimits = StateLimits { bytes: 65_536, keys: 4 };
+const LIMITS: StateLimits = StateLimits { bytes: 65_536, keys: 4, disk_bytes: 4_096 };
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let mut parts = bytes.split(|byte| *byte == 0);
@@ -44,4 +44,6 @@ fn run<'a>(plan: &Plan, payloads: impl Iterator<Item = &'a [u8]>) {
         }
         results.clear();
     }
+    plan.begin_ending(&mut state, 1_000);
+    while plan.close_window(&mut state, 0, &mut NoHost, &mut results).is_some() {}
 }

@@ -15,6 +15,9 @@ use crate::publish::PublishStep;
 use crate::template::{Source, Template};
 use crate::{Action, Remedy, Section, ShadowName, ShadowUpdate};
 
+/// The user property of the results of a window that new SQL has closed.
+const PARTIAL_PROPERTY: &str = "outpost-partial";
+
 /// A longer name or client id is a mistake of the rule.
 const DEVICE_BYTES: usize = 1_024;
 
@@ -45,6 +48,19 @@ pub(crate) enum Target {
         demand: Demand,
         lease_ms: u64,
     },
+}
+
+impl Output {
+    /// Whether the output only tells of a result. All others decide something, which a partial window must not.
+    pub fn is_report(&self) -> bool {
+        matches!(self.target, Target::Subscribers | Target::Sink(_))
+            && self.command_topic().is_none()
+    }
+
+    pub fn mark_partial(&mut self) {
+        let user = &mut self.message.properties.get_or_insert_default().user;
+        user.push((PARTIAL_PROPERTY.into(), "true".into()));
+    }
 }
 
 impl Step {

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_actors::rules::ResultOrigin;
-use outpost_actors::shard::{FeedEntry, FeedError, FeedSpec, LocalPublish, Shard};
+use outpost_actors::shard::{FeedEntry, FeedSpec, LocalPublish, Shard};
+use outpost_keyed::Unreadable;
 use outpost_model::{MessageProperties, NodeId, Now, QoS};
+use outpost_rule_sql::State;
 
 use crate::action::{Output, Target};
 use crate::request::Congestion;
@@ -32,6 +34,8 @@ pub struct Commit {
     pub(crate) stranded: Vec<(Arc<str>, NodeId, u64)>,
     /// The new roles of this node in the rules that run once.
     pub(crate) roles: Option<Bytes>,
+    /// A rule could not read its state, so nothing of this commit may be used.
+    pub(crate) failure: Option<Unreadable>,
 }
 
 /// The outcome of a commit, by the feed of each rule.
@@ -54,13 +58,19 @@ impl Commit {
             && self.cursors.is_empty()
             && self.stranded.is_empty()
             && self.roles.is_none()
+            && self.failure.is_none()
+    }
+
+    pub(crate) fn note_failure(&mut self, state: &State) {
+        self.failure = self.failure.take().or_else(|| state.failure().cloned());
     }
 
     /// # Errors
     /// The disk cannot be read, so the state of a rule is ahead of its cursor. The engine must be opened again.
-    pub fn apply(self, shard: &mut Shard, now: Now) -> Result<Receipt, FeedError> {
+    pub fn apply(self, shard: &mut Shard, now: Now) -> Result<Receipt, Unreadable> {
+        self.failure.map_or(Ok(()), Err)?;
         // First, as only this step can fail. It then has deleted nothing.
-        shard.ack_feeds(&self.cursors, now)?;
+        shard.ack_feeds(&self.cursors, now).map_err(|why| Unreadable(why.to_string()))?;
         self.live_cursors.iter().for_each(|(feed, seq)| shard.ack_live(feed, *seq));
         for (feed, spec) in &self.feeds {
             match spec {

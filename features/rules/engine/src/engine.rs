@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_actors::shard::{FeedSpec, FeedView};
-use outpost_rule_sql::StateLimits;
+use outpost_rule_sql::{State, StateLimits};
 use outpost_store::{ReadError, Store};
 use outpost_wasm::{Catalog, Runtime};
 
@@ -14,7 +14,7 @@ use crate::aside::Asides;
 use crate::judge::Judge;
 use crate::lineage::Tokens;
 use crate::placement::Cluster;
-use crate::request::{InStall, Wish};
+use crate::request::{InStall, Reading, Wish};
 use crate::rows::{self, Stored};
 use crate::rule::{Counts, Round, Rule};
 use crate::strikes::Strikes;
@@ -25,6 +25,9 @@ use crate::{
 
 /// Rules with a turn in one round. Further rules follow in the next round.
 const ROUND_RULES: usize = 64;
+
+/// Wait of an earlier version whose results have no room yet.
+const FORMER_RETRY_MS: u64 = 500;
 
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -61,6 +64,10 @@ pub struct Engine {
     modules: Runtime,
     tokens: Tokens,
     stored: Stored,
+    /// `None`: the states stay in memory.
+    store: Option<Arc<dyn Store>>,
+    /// A state holds rows in memory until it learns that the store shows them.
+    needs_sync: bool,
     /// An earlier commit still waits for the disk.
     is_disk_behind: bool,
     /// The changes for the end of the next round.
@@ -96,6 +103,8 @@ impl Engine {
             modules: Runtime::default(),
             tokens: Tokens::default(),
             stored: Stored::default(),
+            store: None,
+            needs_sync: false,
             is_disk_behind: false,
             commit: Commit::default(),
         }
@@ -107,15 +116,23 @@ impl Engine {
         settings: Settings,
         rules: &BTreeMap<String, Bytes>,
         catalog: &Catalog,
-        store: &dyn Store,
+        store: &Arc<dyn Store>,
         feeds: &[FeedView],
     ) -> Result<Self, ReadError> {
         let mut engine = Self::new(settings);
-        engine.stored = Stored::read(store, &mut engine.modules)?;
+        engine.store = Some(Arc::clone(store));
+        engine.stored = Stored::read(&**store, &mut engine.modules)?;
         engine.set_modules(catalog);
         engine.set_rules(rules);
         let Stored { states, asides } = std::mem::take(&mut engine.stored);
-        engine.commit.cleared.extend(states.into_keys().map(|id| rows::state(id, &[])));
+        for id in states {
+            let former = Rule::of_stored_state(id, store, &engine.settings, &mut engine.commit)?;
+            let rule = former.as_ref().and_then(|former| engine.rules.get_mut(&former.feed));
+            match rule.zip(former) {
+                Some((rule, former)) => rule.formers.push(former),
+                None => engine.commit.cleared.push(rows::state(id, &[])),
+            }
+        }
         asides.iter().for_each(|(rule, aside)| engine.asides.abandon(rule, aside));
         let is_orphan = |feed: &&FeedView| {
             feed.name.starts_with(RULE_FEEDS) && !engine.rules.contains_key(&feed.name)
@@ -166,7 +183,7 @@ impl Engine {
 
     pub fn set_settings(&mut self, settings: Settings) {
         for rule in self.rules.values_mut() {
-            rule.state.set_limits(settings.state);
+            rule.states().for_each(|state| state.set_limits(settings.state));
             wake(&mut self.wakes, rule, Some(0));
         }
         self.settings = settings;
@@ -186,6 +203,17 @@ impl Engine {
         if std::mem::replace(&mut self.is_disk_behind, is_behind) && !is_behind {
             self.rules.values_mut().for_each(|rule| wake(&mut self.wakes, rule, Some(0)));
         }
+    }
+
+    /// Whether [`Engine::handle_sync`] would free memory.
+    pub fn needs_sync(&self) -> bool {
+        self.needs_sync
+    }
+
+    /// The store shows all commits that [`Engine::run`] has returned.
+    pub fn handle_sync(&mut self) {
+        self.needs_sync = false;
+        self.rules.values_mut().flat_map(Rule::states).for_each(State::handle_sync);
     }
 
     pub fn has_rules(&self) -> bool {
@@ -212,10 +240,10 @@ impl Engine {
                 congestion: rule.congestion.clone(),
                 follows: rule.follows(),
                 starting: rule.program.as_ref().ok().filter(|_| rule.needs_held).cloned(),
-                in_stall: rule
-                    .program
-                    .as_ref()
-                    .map_or(InStall::Waits, |program| program.in_stall()),
+                in_stall: match &rule.program {
+                    Ok(program) if !rule.state.is_overfull() => program.in_stall(),
+                    _ => InStall::Waits,
+                },
                 has_stranded: rule.placement.as_ref().is_some_and(|one| one.has_stranded),
             }
         };
@@ -256,8 +284,15 @@ impl Engine {
             let Some(rule) = self.rules.get_mut(&feed) else { continue };
             let program = rule.active(&self.settings, &self.catalog);
             let held = input.held.remove(&feed);
-            let wake_ms =
-                program.and_then(|program| rule.take_turn(&program, reading, held, &mut round));
+            let wake_ms = if rule.formers.is_empty() || !matches!(reading, Reading::Entries { .. })
+            {
+                let retry_ms = rule.formers.first().map(|_| now.mono_ms + FORMER_RETRY_MS);
+                program.and_then(|it| rule.take_turn(&it, reading, held, &mut round)).or(retry_ms)
+            } else {
+                rule.end_former(&mut round);
+                Some(now.mono_ms)
+            };
+            self.needs_sync |= rule.states().any(|state| state.needs_sync());
             wake(&mut self.wakes, rule, wake_ms);
         }
         self.run_without_turns(input)
@@ -322,8 +357,13 @@ impl Engine {
             Rule::new(name, aside.unwrap_or_else(|| self.asides.empty_for(name)), &self.settings)
         });
         let history = History::decode(row);
-        let state = self.stored.states.remove(&history.state_id).unwrap_or_default();
-        rule.configure(&history, state, &self.settings, &mut self.commit);
+        let is_stored = self.stored.states.remove(&history.state_id);
+        rule.configure(
+            &history,
+            (self.store.as_ref(), is_stored),
+            &self.settings,
+            &mut self.commit,
+        );
         if rule.program.as_ref().is_ok_and(|program| program.writes_shadows()) {
             self.commit.feeds.push((SHADOW_FEED.into(), Some(FeedSpec::default())));
         }

@@ -66,6 +66,7 @@ pub(crate) struct Window {
     pub last: Sample,
     pub sources: Sources,
     pub is_early: bool,
+    pub is_partial: bool,
     pub is_time_uncertain: bool,
 }
 
@@ -116,7 +117,9 @@ impl Judge<'_> {
         state: &mut State,
         time: (u64, &dyn Fn(Sources) -> u64),
     ) -> Option<(Window, Judgement)> {
-        state.next_deadline_ms()?;
+        if !state.has_deadline() {
+            return None;
+        }
         let began_us = self.surroundings.cpu_us();
         let mut results = Vec::new();
         let mut host = self.host(&Event::default());
@@ -129,6 +132,7 @@ impl Judge<'_> {
             is_time_uncertain,
             sources,
             is_early,
+            is_partial,
             verdict,
         } = program.plan.close_reached(state, time, &mut host, &mut results)?;
         let payload = payload.unwrap_or_else(|| Event::window(wired).payload.to_vec());
@@ -136,8 +140,12 @@ impl Judge<'_> {
             Sample { topic, payload, client_id, wall_ms: end_ms, wired, ..Sample::default() };
         let event = Event { is_time_uncertain, ..last.event() };
         let mut judgement = host.conclude(program, &event, verdict, results);
+        if is_partial {
+            judgement.outputs.retain(Output::is_report);
+            judgement.outputs.iter_mut().for_each(Output::mark_partial);
+        }
         judgement.cpu_us = self.surroundings.cpu_us().saturating_sub(began_us);
-        Some((Window { last, sources, is_early, is_time_uncertain }, judgement))
+        Some((Window { last, sources, is_early, is_partial, is_time_uncertain }, judgement))
     }
 
     /// Lets the windows count a value that was held before the rule began. The state of modules stays as it is.

@@ -17,7 +17,7 @@ use crate::{Engine, Program, Sample, Surroundings};
 
 const VERDICTS: [&str; 6] = ["fired", "filtered", "collected", "not_json", "empty", "failed"];
 
-const INCIDENTS: [&str; 12] = [
+const INCIDENTS: [&str; 13] = [
     "commands_withheld",
     "forwarded",
     "spoiled",
@@ -26,10 +26,11 @@ const INCIDENTS: [&str; 12] = [
     "results_refused",
     "quarantines",
     "aside_dropped",
-    "state_evicted",
+    "state_refused",
     "state_damaged",
     "starts_incomplete",
     "windows_incomplete",
+    "windows_partial",
 ];
 
 /// The sums over all rules.

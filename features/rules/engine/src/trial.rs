@@ -83,18 +83,14 @@ impl Run<'_> {
         // Before the evaluation, which changes the state.
         let is_stateful = self.program.plan.is_stateful() && self.program.plan.modules().is_empty();
         let early = is_stateful.then(|| self.judge.explain(self.program, &self.state, event));
-        let evicted = self.state.figures().evicted;
         let judgement = self.judge.event(self.program, &mut self.state, event);
-        let mut reasons = match early {
+        let reasons = match early {
             _ if !judgement.is_miss() => Vec::new(),
             Some(reasons) => reasons,
             // A second call would change the memory of a module.
             None if !self.program.plan.modules().is_empty() => Vec::new(),
             None => self.judge.explain(self.program, &self.state, event),
         };
-        if self.state.figures().evicted > evicted {
-            reasons.push("the state is full, so a key was dropped (rules.state_keys_max, rules.state_bytes_max)".into());
-        }
         self.answer(answer, &judgement, reasons)
     }
 

@@ -118,7 +118,7 @@ fn a_large_array_passes_a_star_with_further_items() {
 
 #[test]
 fn a_trial_with_templates_takes_less_than_three_times_the_payload() {
-    let limits = StateLimits { bytes: 1 << 20, keys: 100 };
+    let limits = StateLimits { bytes: 1 << 20, keys: 100, disk_bytes: 1 << 20 };
     let settings = Settings {
         node: "edge".into(),
         sinks: BTreeSet::new(),

@@ -48,7 +48,9 @@ pub use event::{Event, Host, NoHost, is_column};
 pub use expression::{Expression, Slashes};
 pub use json::Mended;
 pub use plan::{Plan, Verdict};
-pub use state::{Absence, Closed, Held, Moment, Sources, State, StateFigures, StateLimits, Step};
+pub use state::{
+    Absence, Closed, Held, Moment, Sources, State, StateFigures, StateLimits, Step, StoredRows,
+};
 pub use value::Value;
 pub use wired::{Wired, WiredInput};
 

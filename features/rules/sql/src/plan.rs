@@ -12,7 +12,8 @@ use crate::syntax::Reader;
 use crate::{CompileError, Dialect, EvalError, Event, Host, WiredInput, dialect, planner};
 
 /// The limits of a state that lasts for one event.
-const UNLIMITED: StateLimits = StateLimits { bytes: usize::MAX, keys: usize::MAX };
+const UNLIMITED: StateLimits =
+    StateLimits { bytes: usize::MAX, keys: usize::MAX, disk_bytes: usize::MAX };
 
 /// A rule that is ready to run. It shares nothing with other rules, so dropping it frees all its memory.
 #[derive(Debug)]
@@ -150,8 +151,7 @@ impl Plan {
 
     /// Whether the rule has one result for each message, so that a result holds as long as its message does.
     pub fn maps_each_message(&self) -> bool {
-        let has_window = self.program.as_ref().is_some_and(|program| program.has_window());
-        self.query.filter.is_none() && self.each.is_none() && !has_window
+        self.query.filter.is_none() && self.each.is_none() && !self.has_window()
     }
 
     /// Whether an aggregate needs the values that were held before the first message.
@@ -250,6 +250,17 @@ impl Plan {
         if let Some(program) = &self.program {
             program.end_step(state, step);
         }
+    }
+
+    /// The rule has got new SQL. From now on, [`Self::close_window`] closes each open window as partial, at any time.
+    pub fn begin_ending(&self, state: &mut State, at_ms: u64) {
+        if let Some(program) = &self.program {
+            program.begin_ending(state, at_ms);
+        }
+    }
+
+    pub fn has_window(&self) -> bool {
+        self.program.as_ref().is_some_and(|program| program.has_window())
     }
 
     /// Whether all messages of the rule go into the same windows, because `GROUP BY` has no keys.

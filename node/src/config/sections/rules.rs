@@ -11,11 +11,15 @@ section! {
         /// Rules in the cluster. A further one is refused (`outpost_rules_refused_total`). Higher: more memory, and more
         /// work for each message that they match.
         pub rules_max: usize = 1_000, if Range(1, 100_000), applies Now;
-        /// Bytes of one rule's state, some 300 for a key. The least recently used key is then dropped (`outpost_rules_state_evicted_total`).
+        /// Bytes of one rule's state in memory, some 300 for a key. The rest is read from the disk when it is needed. A message that
+        /// needs more fails (`outpost_rules_evaluations_total`). Lower: more reads; higher: more memory.
         pub state_bytes_max: usize = 4_194_304, if Range(1_024, 1 << 30), applies Now;
-        /// Keys of one rule's state, such as devices or open windows. The least recently used key is then dropped
-        /// (`outpost_rules_state_evicted_total`).
+        /// Keys of one rule's state in memory, such as devices or open windows. The rest is read from the disk when it is needed
+        /// (`outpost_rules_state_bytes`). Lower: more reads; higher: more memory.
         pub state_keys_max: usize = 10_000, if Range(1, 10_000_000), applies Now;
+        /// Bytes of one rule's state on the disk, some 100 for a key, and at least `state_bytes_max`. A message for a new key then fails
+        /// and is kept aside (`outpost_rules_state_refused_total`). Higher: a rule with ever new keys can take that much of the disk.
+        pub state_disk_bytes_max: usize = 134_217_728, if Range(1_024, 1 << 31), applies Now;
         /// CPU time of a rule for one message. Five slower messages in a row quarantine the rule
         /// (`outpost_rules_quarantines_total`). Higher: one rule can delay the others for longer.
         pub message_cpu_ms_max: usize = 100, if Range(1, 10_000), applies Now;

@@ -263,7 +263,11 @@ fn settings(config: &Config) -> Settings {
     Settings {
         node: config.node.name.clone(),
         sinks: sink_names(config),
-        state: StateLimits { bytes: limits.state_bytes_max, keys: limits.state_keys_max },
+        state: StateLimits {
+            bytes: limits.state_bytes_max,
+            keys: limits.state_keys_max,
+            disk_bytes: limits.state_disk_bytes_max.max(limits.state_bytes_max),
+        },
         message_cpu_ms_max: limits.message_cpu_ms_max as u64,
         message_bytes_max: config.listen.mqtt.packet_max_bytes as usize,
         aside_messages_max: limits.aside_messages_max,

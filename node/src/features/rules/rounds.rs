@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -96,8 +97,8 @@ impl RuleFeature {
             if !is_first {
                 shared.store.sync_unless_stalled()?;
             }
-            let engine =
-                Engine::open(settings, &shared.stored_rules(), &catalog, &*shared.store, &feeds)?;
+            let store = Arc::clone(&shared.store) as _;
+            let engine = Engine::open(settings, &shared.stored_rules(), &catalog, &store, &feeds)?;
             let mut running = shared.running.lock();
             shared.plant.plant().set_holders(engine.holders());
             running.engine = engine;
@@ -129,6 +130,7 @@ impl RuleFeature {
         // After the request, so that the deletions do not cost the rules their turns.
         if !is_behind && !is_stalled {
             self.trim_aside(room_bytes).await?;
+            self.trim_states().await;
         }
         let commit = if input.has_turns() {
             self.blocking(|shared| {
@@ -191,6 +193,18 @@ impl RuleFeature {
             Ok(shared.running.lock().engine.trim_aside(&*shared.store)?)
         })
         .await
+    }
+
+    /// With `durability = "memory"` the store shows a commit only after a sync.
+    async fn trim_states(&self) {
+        if self.briefly(|running| running.engine.needs_sync()).await {
+            self.blocking(|shared| {
+                if shared.store.sync_unless_stalled().is_ok() {
+                    shared.running.lock().engine.handle_sync();
+                }
+            })
+            .await;
+        }
     }
 
     /// The engine may get a reload before the sinks do, and a result for a sink without a feed would be lost.

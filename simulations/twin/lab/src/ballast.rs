@@ -12,7 +12,7 @@ use outpost_twin_core::world::{HOLD, PERIOD, Role, WINDOW, World};
 use crate::lab::Played;
 use crate::mqtt::{Client, Event};
 
-/// Just above the default of `rules.state_keys_max`.
+/// Just above the default of `rules.state_keys_max`, so that keys leave memory.
 const KEYS: i64 = 10_080;
 /// A burst fits between two readings, so that the sensor's key becomes the least recently used one.
 const BURST: Ms = PERIOD - SECOND;

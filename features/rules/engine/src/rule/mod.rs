@@ -1,6 +1,7 @@
 //! A rule on this node: the version in force, its state and its condition.
 
 mod advance;
+mod former;
 mod timers;
 mod turn;
 mod watch;
@@ -13,7 +14,8 @@ use outpost_actors::shard::{FeedEntry, FeedSpec};
 use outpost_flow::outcomes::Outcomes;
 use outpost_model::NodeId;
 use outpost_model::node_time::DateOffset;
-use outpost_rule_sql::{Absence, State};
+use outpost_rule_sql::{Absence, State, StoredRows};
+use outpost_store::Store;
 use outpost_wasm::Catalog;
 use tracing::warn;
 
@@ -24,7 +26,7 @@ use crate::aside::Aside;
 use crate::backlog::Progress;
 use crate::placement::Placement;
 use crate::request::Congestion;
-use crate::rows::{self, StateRows};
+use crate::rows;
 use crate::strikes::Strikes;
 use crate::trace::Trace;
 use crate::{Commit, History, Program, RULE_FEEDS, Settings};
@@ -46,7 +48,9 @@ pub(crate) struct Rule {
     /// The windows lack the values that were held before the rule began to take messages.
     pub needs_held: bool,
     /// Rows of the state that wait for a program.
-    unread: StateRows,
+    unread: Option<StoredRows>,
+    /// Earlier versions with open windows, oldest first.
+    pub formers: Vec<Rule>,
     timers: Timers,
     /// Of the dates in the state, the timers and the progress. `None` before the first turn.
     date_offset: Option<DateOffset>,
@@ -104,7 +108,8 @@ impl Rule {
             state_id: 0,
             state: State::new(settings.state),
             needs_held: false,
-            unread: Vec::new(),
+            unread: None,
+            formers: Vec::new(),
             timers: Timers::default(),
             date_offset: None,
             overtaken_upto: 0,
@@ -131,19 +136,19 @@ impl Rule {
         &self.feed[RULE_FEEDS.len()..]
     }
 
-    /// Puts a version in force. `stored` has the rows of its state at a start.
+    /// Puts a version in force. `is_stored`: the store has rows of its state from an earlier process.
     pub fn configure(
         &mut self,
         history: &History,
-        stored: StateRows,
+        (store, is_stored): (Option<&Arc<dyn Store>>, bool),
         settings: &Settings,
         commit: &mut Commit,
     ) {
         if self.state_id != history.state_id {
-            commit.cleared.extend((self.state_id != 0).then(|| rows::state(self.state_id, &[])));
-            self.state_id = history.state_id;
-            self.state = State::new(settings.state);
-            self.unread = stored;
+            if self.state_id != 0 {
+                self.retire_state(settings, commit);
+            }
+            self.open_state(history.state_id, store, is_stored, settings);
         }
         self.version = history.version();
         self.enabled = history.enabled;
@@ -153,6 +158,7 @@ impl Rule {
         self.source_input = None;
         self.awaits_inputs = true;
         self.begin();
+        self.describe_state(commit);
         let is_once = self.enabled && self.program.as_ref().is_ok_and(|one| one.definition().once);
         match &mut self.placement {
             Some(placement) if is_once => placement.reads_cluster = None,
@@ -176,7 +182,8 @@ impl Rule {
     }
 
     pub fn remove(self, commit: &mut Commit) {
-        commit.cleared.push(rows::state(self.state_id, &[]));
+        let versions = self.formers.iter().chain([&self]);
+        commit.cleared.extend(versions.map(|version| rows::state(version.state_id, &[])));
         commit.feeds.push((self.feed, None));
     }
 
@@ -242,11 +249,27 @@ impl Rule {
         self.last_error = Some(cause.to_owned());
     }
 
+    /// The states of the version in force and of earlier ones.
+    pub fn states(&mut self) -> impl Iterator<Item = &mut State> {
+        self.formers.iter_mut().map(|former| &mut former.state).chain([&mut self.state])
+    }
+
+    fn open_state(
+        &mut self,
+        state_id: u64,
+        store: Option<&Arc<dyn Store>>,
+        is_stored: bool,
+        settings: &Settings,
+    ) {
+        let stored = store.map(|store| rows::of_state(store, state_id));
+        self.state_id = state_id;
+        self.unread = stored.clone().filter(|_| is_stored);
+        self.state = State::with_store(settings.state, stored);
+    }
+
     fn restore(&mut self, program: &Program, commit: &mut Commit) {
-        if self.unread.is_empty() {
-            return;
-        }
-        for (key, value) in std::mem::take(&mut self.unread) {
+        let Some(unread) = self.unread.take() else { return };
+        for (key, value) in unread.scan(&[]).filter(|(key, _)| key != former::ROW) {
             if !self.timers.restore(&key, &value)
                 && !program.plan.restore(&mut self.state, &key, &value)
             {

@@ -11,7 +11,7 @@ use outpost_bridge::age;
 use outpost_model::node_time::Stamp;
 use outpost_model::{Date, NodeId, Now, QoS, Time};
 use outpost_peripherals::plant::Demand;
-use outpost_rule_sql::{Absence, Event, Moment, State, Verdict};
+use outpost_rule_sql::{Absence, Event, Moment, Verdict};
 use outpost_shadow::is_notification;
 use serde::Deserialize;
 use tracing::warn;
@@ -126,14 +126,13 @@ impl Rule {
                 Date::new(offset.unix_ms_of(round.time.stamp), round.time.date.is_uncertain());
             self.timers.begin(&program.timers, date, round.time.observed);
         } else if self.has_stale_state() {
-            self.state = State::new(round.judge.settings.state);
+            self.state.clear();
             round.commit.cleared.push(rows::state(self.state_id, &[]));
+            self.describe_state(round.commit);
         } else {
             program.plan.end_holds(&mut self.state, Absence::Stop);
         }
-        let evicted = self.state.figures().evicted;
-        let mut turn =
-            Turn { rule: self, program, round, is_live, cpu_us: 0, outputs: 0, output_bytes: 0 };
+        let mut turn = Turn::new(self, program, round, is_live);
         let taken = entries.iter().take_while(|entry| turn.take(entry)).count();
         let is_done = taken == entries.len() && is_all && turn.advance_to_now();
         turn.watch_inputs();
@@ -152,7 +151,7 @@ impl Rule {
         if !is_live {
             self.save(round);
         }
-        self.count_evictions(evicted, now.mono_ms);
+        round.commit.note_failure(&self.state);
         // Entries that a turn does not reach are read again.
         self.batch =
             if taken < entries.len() { 2 * taken } else { 2 * self.batch }.clamp(1, BATCH_ENTRIES);
@@ -211,25 +210,25 @@ impl Rule {
             && self.state.next_deadline_ms().is_none()
     }
 
-    fn save(&mut self, round: &mut Round<'_>) {
+    pub(super) fn save(&mut self, round: &mut Round<'_>) {
         let changes = self.state.take_changes().into_iter();
         round
             .commit
             .rows
             .extend(changes.map(|(key, value)| (rows::state(self.state_id, &key), value)));
     }
-
-    fn count_evictions(&mut self, evicted_before: u64, now_ms: u64) {
-        let evicted = self.state.figures().evicted - evicted_before;
-        if evicted > 0 {
-            self.counts.add("state_evicted", evicted);
-            let cause = "its state is full, so the least recently used keys are dropped (rules.state_keys_max, rules.state_bytes_max)";
-            self.report(cause, now_ms);
-        }
-    }
 }
 
-impl Turn<'_, '_> {
+impl<'t, 'a> Turn<'t, 'a> {
+    pub(super) fn new(
+        rule: &'t mut Rule,
+        program: &'t Program,
+        round: &'t mut Round<'a>,
+        is_live: bool,
+    ) -> Self {
+        Self { rule, program, round, is_live, cpu_us: 0, outputs: 0, output_bytes: 0 }
+    }
+
     /// `false`: the entry waits for another turn.
     fn take(&mut self, entry: &FeedEntry) -> bool {
         if !self.advance_to_entry(entry) || self.is_over() {
@@ -328,9 +327,17 @@ impl Turn<'_, '_> {
             || self.outputs >= TURN_OUTPUTS
             || self.output_bytes >= TURN_OUTPUT_BYTES
             || self.rule.strikes.paused_until_ms(self.round.now.mono_ms).is_some()
+            || self.rule.state.failure().is_some()
     }
 
     pub(super) fn settle(&mut self, event: &Event<'_>, judgement: Judgement, cause: Cause<'_>) {
+        // The commit will fail, and a demand would not wait for it.
+        if self.rule.state.failure().is_some() {
+            return;
+        }
+        if self.rule.state.take_refusal() && judgement.error().is_some() {
+            self.rule.counts.add("state_refused", 1);
+        }
         self.cpu_us += judgement.cpu_us;
         self.rule.counts.add(judgement.name(), 1);
         self.rule.trace.record(event, &judgement, self.rule.version);

@@ -61,12 +61,12 @@ impl Turn<'_, '_> {
             };
             let closed =
                 self.round.judge.window(program, &mut self.rule.state, (wall_ms, &reached_ms));
-            let Some((Window { last, sources, is_early, is_time_uncertain }, judgement)) = closed
-            else {
-                return true;
-            };
+            let Some((window, judgement)) = closed else { return true };
+            let Window { last, sources, is_early, is_partial, is_time_uncertain } = window;
             let absent = self.rule.progress.absent(sources, &waits);
-            if let Some(node) = absent.filter(|node| !is_last && !runs_itself(*node)) {
+            if is_partial {
+                self.rule.counts.add("windows_partial", 1);
+            } else if let Some(node) = absent.filter(|node| !is_last && !runs_itself(*node)) {
                 let name =
                     if cluster.sites.contains_key(&node) { "a site" } else { cluster.name(node) };
                 self.count_incomplete(&format!(

@@ -150,13 +150,19 @@ impl Program {
         let of_windows = self.grouping.iter().flat_map(|grouping| &grouping.series);
         let calls = self.series.iter().chain(of_windows);
         let slots: Vec<_> = calls.filter(|it| is_meant(it.function)).map(|it| it.slot).collect();
+        if slots.is_empty() {
+            return;
+        }
         for key in state.keys(Key::series()) {
-            let read = |row| minicbor::decode::<Memories>(row).ok();
-            let Some(mut memories) = state.get(key).and_then(read) else { continue };
+            let read = state.get(key).and_then(|row| minicbor::decode::<Memories>(&row).ok());
+            let Some(mut memories) = read else { continue };
             let count = memories.len();
             memories.retain(|slot, _| !slots.contains(slot));
             if memories.len() < count {
-                state.write(vec![(key, (!memories.is_empty()).then(|| Row::new(&memories, None)))]);
+                state.write(
+                    self,
+                    vec![(key, (!memories.is_empty()).then(|| Row::new(&memories, None)))],
+                );
             }
         }
     }

@@ -135,7 +135,7 @@ impl<'a> Run<'a, '_> {
     fn memories(&mut self, key: Key) -> &mut Memories {
         self.memories.entry(key).or_insert_with(|| {
             let row = self.state.get(key).filter(|row| self.scope.spend(row.len()).is_some());
-            row.and_then(|row| minicbor::decode(row).ok()).unwrap_or_default()
+            row.and_then(|row| minicbor::decode(&row).ok()).unwrap_or_default()
         })
     }
 

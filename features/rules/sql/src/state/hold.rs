@@ -140,7 +140,7 @@ impl Hold {
     }
 
     pub fn read(state: &State, key: Key) -> Option<Self> {
-        minicbor::decode(state.get(key)?).ok()
+        minicbor::decode(&state.get(key)?).ok()
     }
 
     pub fn row(&self) -> Row {
@@ -155,7 +155,7 @@ impl Hold {
 
 impl Program {
     /// Puts off a repeat that is due by its date, if a freeze has paused its wait. `false`: the repeat is due.
-    pub(super) fn put_off_repeat(state: &mut State, key: Key) -> bool {
+    pub(super) fn put_off_repeat(&self, state: &mut State, key: Key) -> bool {
         let Some(mut hold) = Hold::read(state, key) else { return false };
         let Some(repeat) = &mut hold.repeat else { return false };
         let Some(due) = repeat.moment.and_then(|moment| moment.observed) else { return false };
@@ -168,7 +168,7 @@ impl Program {
         }
         repeat.due_ms = due_ms;
         hold.repeat.take_if(|repeat| repeat.due_ms >= hold.until_ms);
-        state.write(vec![(key, Some(hold.row()))]);
+        state.write(self, vec![(key, Some(hold.row()))]);
         true
     }
 
@@ -191,7 +191,7 @@ impl Program {
             let Some(removed_ms) = hold.removed_ms(host) else { continue };
             let mut rows = Vec::new();
             if let Some((grouping, place)) = self.grouping.as_ref().zip(hold.group.map(Key))
-                && let Some(mut group) = state.get(place).and_then(|row| grouping.decode(row))
+                && let Some(mut group) = state.get(place).and_then(|row| grouping.decode(&row))
             {
                 group.limit_span(key.topic_id(), removed_ms);
                 grouping.drop_past_spans(&mut group, hold.at_ms);
@@ -200,7 +200,7 @@ impl Program {
             hold.until_ms = removed_ms;
             hold.repeat.take_if(|repeat| repeat.due_ms >= removed_ms);
             rows.push((key, Some(hold.row())));
-            state.write(rows);
+            state.write(self, rows);
         }
     }
 
@@ -218,7 +218,7 @@ impl Program {
         }
         for (key, hold) in holds.iter().filter(|(_, hold)| is_missed(hold)) {
             self.end_hold(state, *key, newest_ms[&hold.source]);
-            state.write(vec![(*key, None)]);
+            state.write(self, vec![(*key, None)]);
         }
         if absence == Absence::Stop {
             self.end_waits(state);
@@ -231,7 +231,7 @@ impl Program {
         let Some(mut hold) = Hold::read(state, key).filter(is_open) else { return };
         let mut rows = Vec::new();
         if let Some((grouping, place)) = self.grouping.as_ref().zip(hold.group.take().map(Key))
-            && let Some(mut group) = state.get(place).and_then(|row| grouping.decode(row))
+            && let Some(mut group) = state.get(place).and_then(|row| grouping.decode(&row))
         {
             grouping.end_span(&mut group, key.topic_id(), at_ms);
             rows.push((place, grouping.encode(&group)));
@@ -239,6 +239,6 @@ impl Program {
         hold.until_ms = at_ms;
         hold.repeat = None;
         rows.push((key, Some(hold.row())));
-        state.write(rows);
+        state.write(self, rows);
     }
 }

@@ -1,7 +1,7 @@
 //! Rules with state: windows with their aggregates, and functions over a series of values.
 //!
 //! ```text
-//! planner ─▶ program ─▶ run ◀─▶ table ◀─▶ the store
+//! planner ─▶ program ─▶ run ◀─▶ table ◀─▶ cache, stored
 //!                        ├─ follow ─▶ series ─▶ debounce
 //!                        ├─ hold ─▶ span
 //!                        └─ window ─▶ aggregate
@@ -10,7 +10,9 @@
 //! The table holds each row encoded, as the store does. A run decodes the rows that it needs, and writes all of them back or none.
 
 mod aggregate;
+mod cache;
 mod debounce;
+mod ending;
 mod follow;
 mod group;
 mod hold;
@@ -20,6 +22,7 @@ mod run;
 mod series;
 mod span;
 mod step;
+mod stored;
 mod table;
 mod window;
 
@@ -29,6 +32,7 @@ pub use hold::{Absence, Held};
 pub(crate) use planning::{Program, is_function, plan};
 pub use run::Closed;
 pub use step::Step;
+pub use stored::StoredRows;
 pub use table::{State, StateFigures, StateLimits};
 
 /// The name of each function with state, and of each window.

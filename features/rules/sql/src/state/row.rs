@@ -40,6 +40,10 @@ impl Key {
         Self::of(Self::HOLD, &[root.into()]).with_prefix(8)
     }
 
+    pub fn groups() -> RangeInclusive<Self> {
+        Self([Self::GROUP; 16]).with_prefix(1)
+    }
+
     pub fn series() -> RangeInclusive<Self> {
         Self([Self::SERIES; 16]).with_prefix(1)
     }
@@ -83,6 +87,7 @@ pub(super) type Memories = BTreeMap<usize, Vec<Kept>>;
 /// The next window that time closes: the sources that it waits for, and its end. `None`: it waits for no source.
 pub(super) type Due = (Option<Sources>, u64);
 
+#[derive(Debug)]
 pub(super) struct Row {
     pub bytes: Box<[u8]>,
     pub due: Option<Due>,

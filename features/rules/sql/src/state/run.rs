@@ -32,12 +32,37 @@ pub struct Closed {
     pub sources: Sources,
     /// The window has closed before its sources have reached its end, because too many panes were waiting.
     pub is_early: bool,
+    /// The window has closed before its end, because the rule has got new SQL.
+    pub is_partial: bool,
     /// `Filtered` if `HAVING` is not true. After an error, too, the window is gone.
     pub verdict: Result<Verdict, EvalError>,
 }
 
-type Results = Vec<Vec<u8>>;
+pub(super) type Results = Vec<Vec<u8>>;
 type Rows = Vec<(Key, Option<Row>)>;
+
+impl Closed {
+    /// A window that is not evaluated yet.
+    pub(super) fn of(
+        summary: &Summary,
+        wired: Option<Wired>,
+        sources: Sources,
+        is_time_uncertain: bool,
+    ) -> Self {
+        Self {
+            topic: summary.last.topic.clone(),
+            client_id: summary.last.client_id.clone(),
+            wired,
+            payload: None,
+            end_ms: summary.end_ms,
+            is_time_uncertain,
+            sources,
+            is_early: false,
+            is_partial: false,
+            verdict: Ok(Verdict::Empty),
+        }
+    }
+}
 
 impl Program {
     pub(crate) fn step<'a>(
@@ -55,7 +80,7 @@ impl Program {
         let before = results.len();
         let verdict = run.message(results);
         let (verdict, rows) = run.finish(verdict).inspect_err(|_| results.truncate(before))?;
-        state.write(rows);
+        state.write(self, rows);
         Ok(verdict)
     }
 
@@ -67,7 +92,7 @@ impl Program {
         }
         run.collect_span(grouping);
         if let Ok((_, rows)) = run.finish(Ok(Verdict::Collected)) {
-            state.write(rows);
+            state.write(self, rows);
         }
     }
 
@@ -80,10 +105,13 @@ impl Program {
         results: &mut Results,
     ) -> Option<Closed> {
         self.follow_removals(state, host);
+        if state.ending.is_some() {
+            return self.close_partial(plan, state, host, results);
+        }
         let Some(grouping) = &self.grouping else {
             loop {
                 let key = state.earliest_due(wall_ms, reached_ms)?;
-                if !Self::put_off_repeat(state, key) {
+                if !self.put_off_repeat(state, key) {
                     return self.repeat(plan, state, key, host, results);
                 }
             }
@@ -95,7 +123,7 @@ impl Program {
         let latest = state.latest_due()?;
         let stranded = window.is_stranded(latest.0, wall_ms).then_some(latest.1);
         let key = state.earliest_due(wall_ms, reached_ms).or(stranded)?;
-        let mut group = grouping.decode(state.get(key)?)?;
+        let mut group = grouping.decode(&state.get(key)?)?;
         let extent = window.timed(&group)?;
         let sources = group.sources();
         let end_ms = extent.end_ms;
@@ -116,21 +144,32 @@ impl Program {
             let passed_ms = end_ms.min(wall_ms).min(LATEST_MS);
             state.set_closed_ms(window.steady_ms(passed_ms, state.closed_ms()));
         }
-        state.write(vec![(key, grouping.encode(&group))]);
+        state.write(self, vec![(key, grouping.encode(&group))]);
+        let window =
+            Closed { is_early, ..Closed::of(&summary, group.wired, sources, is_time_uncertain) };
+        self.conclude(plan, state, (key, summary, window), host, results)
+    }
 
-        let topic = summary.last.topic.clone();
-        let client_id = summary.last.client_id.clone();
-        let wired = group.wired;
-        let mut moment = state.moment_at(end_ms);
+    /// Evaluates a window that has closed.
+    pub(super) fn conclude(
+        &self,
+        plan: &Plan,
+        state: &mut State,
+        (key, summary, window): (Key, Summary, Closed),
+        host: &mut dyn Host,
+        results: &mut Results,
+    ) -> Option<Closed> {
+        let grouping = self.grouping.as_ref()?;
+        let mut moment = state.moment_at(window.end_ms);
         // The backlog of another node has not paused with this one.
-        moment.observed.take_if(|_| sources != Sources::Local);
+        moment.observed.take_if(|_| window.sources != Sources::Local);
         let event = Event {
-            topic: &topic,
-            client_id: &client_id,
-            wall_ms: end_ms,
-            is_time_uncertain,
+            topic: &window.topic,
+            client_id: &window.client_id,
+            wall_ms: window.end_ms,
+            is_time_uncertain: window.is_time_uncertain,
             moment: Some(moment),
-            ..Event::window(wired)
+            ..Event::window(window.wired)
         };
         let mut run = Run::new(self, Scope::new(plan, &event, host), state);
         let before = results.len();
@@ -138,20 +177,10 @@ impl Program {
         let verdict = run.window_result(grouping, results);
         let outcome = run.finish(verdict).inspect_err(|_| results.truncate(before));
         let verdict = outcome.map(|(verdict, rows)| {
-            state.write(rows);
+            state.write(self, rows);
             verdict
         });
-        Some(Closed {
-            topic,
-            client_id,
-            wired,
-            payload: None,
-            end_ms,
-            is_time_uncertain,
-            sources,
-            is_early,
-            verdict,
-        })
+        Some(Closed { verdict, ..window })
     }
 
     /// Evaluates the last message of a topic again. That does not prolong its hold.
@@ -166,7 +195,7 @@ impl Program {
         let mut hold = Hold::read(state, key)?;
         let Repeat { due_ms, topic, client_id, payload, wired, moment } = hold.repeat.take()?;
         let is_time_uncertain = state.time(due_ms).date.is_uncertain();
-        state.write(vec![(key, Some(hold.row()))]);
+        state.write(self, vec![(key, Some(hold.row()))]);
         let event = Event {
             topic: &topic,
             payload: &payload,
@@ -186,7 +215,7 @@ impl Program {
         let verdict = run.message(results);
         let outcome = run.finish(verdict).inspect_err(|_| results.truncate(before));
         let verdict = outcome.map(|(verdict, rows)| {
-            state.write(rows);
+            state.write(self, rows);
             verdict
         });
         Some(Closed {
@@ -198,6 +227,7 @@ impl Program {
             is_time_uncertain,
             sources,
             is_early: false,
+            is_partial: false,
             verdict,
         })
     }
@@ -414,7 +444,7 @@ impl<'a, 's> Run<'a, 's> {
     /// Ends the span of the topic if it is in another group than `next`, and returns its values.
     fn leave_group(&mut self, grouping: &Grouping, next: Option<Key>) -> Option<Vec<Total>> {
         let key = self.hold.as_mut()?.group.take().map(Key).filter(|key| Some(*key) != next)?;
-        let mut group = grouping.decode(self.state.get(key)?)?;
+        let mut group = grouping.decode(&self.state.get(key)?)?;
         let topic = self.hold_key?.topic_id();
         let values = grouping.end_span(&mut group, topic, self.scope.event.wall_ms);
         self.rows.push((key, grouping.encode(&group)));
@@ -424,7 +454,7 @@ impl<'a, 's> Run<'a, 's> {
     /// The row for the message. If the group has gone past the message's time, a second row takes the backlog of its node.
     fn group(&self, grouping: &Grouping, key: Key) -> (Key, Group) {
         let read =
-            |key| self.state.get(key).and_then(|row| grouping.decode(row)).unwrap_or_default();
+            |key| self.state.get(key).and_then(|row| grouping.decode(&row)).unwrap_or_default();
         let group = read(key);
         let Event { source, wall_ms, .. } = *self.scope.event;
         let is_passed = grouping.window.has_passed(&group, wall_ms);
@@ -498,7 +528,7 @@ impl<'a, 's> Run<'a, 's> {
         Kept(if self.scope.check().is_ok() { value.into_owned() } else { Value::Undefined })
     }
 
-    /// Rejects a value that would evict many keys, or that a row could not be read with.
+    /// Rejects a value that would take the room of many keys, or that a row could not be read with.
     pub fn check_size(&mut self, value: &Value<'_>) {
         let (name, limit, unit) = match value {
             _ if value.size_bytes() > STATE_VALUE_BYTES_MAX => {

@@ -57,14 +57,18 @@ impl Program {
             return;
         }
         state.set_closed_ms(0);
-        for key in state.keys_by_use() {
+        let keys = [Key::groups(), Key::holds(), Key::series()].map(|range| state.keys(range));
+        for key in keys.into_iter().flatten() {
             let Some(bytes) = state.get(key) else { continue };
             let row = match key.kind() {
-                Key::GROUP => self.grouping.as_ref().and_then(|it| it.moved_group(bytes, step)),
-                Key::HOLD => minicbor::decode(bytes).ok().map(|hold| moved_hold(hold, step)),
-                _ => self.moved_memories(bytes, step),
+                Key::GROUP => self.grouping.as_ref().and_then(|it| it.moved_group(&bytes, step)),
+                Key::HOLD => minicbor::decode(&bytes).ok().map(|hold| moved_hold(hold, step)),
+                _ => self.moved_memories(&bytes, step),
             };
-            state.write(vec![(key, row)]);
+            // A row without times need not come into memory.
+            if row.as_ref().is_none_or(|row| *row.bytes != *bytes) {
+                state.write(self, vec![(key, row)]);
+            }
         }
     }
 

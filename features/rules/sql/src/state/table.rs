@@ -1,21 +1,22 @@
-//! The rows of one rule, within its limits, and their changes for the store.
-//!
-//! A stored value is `[format][number of its last use: 8][CBOR][checksum of key and value: 8]`.
+//! The rows of one rule, and their changes for the store. Memory has a cache of the rows, and the end of each open window.
 
+use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use outpost_keyed::Unreadable;
 use outpost_model::Time;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::cache::{Cache, memory_bytes};
+use super::ending::Ending;
 use super::hold::Hold;
-use super::row::{Due, Key, Memories, Row};
+use super::row::{Key, Memories, Row};
+use super::stored::{StoredRows, seal, unseal};
 use super::window::LATEST_MS;
 use super::{Moment, Program, Sources};
 use crate::EvalError;
-
-const FORMAT: u8 = 1;
 
 /// The key under which [`State::closed_ms`] is stored.
 const CLOSED_KEY: &[u8] = b"c";
@@ -23,37 +24,36 @@ const CLOSED_KEY: &[u8] = b"c";
 /// The key under which [`State::stepped_ms`] is stored.
 const STEPPED_KEY: &[u8] = b"j";
 
-/// The memory of a row's entries in the maps of a [`State`].
-const ROW_OVERHEAD_BYTES: usize = 224;
+/// The key and the seal of a row in the store.
+const STORED_OVERHEAD_BYTES: usize = 53;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateLimits {
+    /// Of the rows in memory, like `keys`.
     pub bytes: usize,
-    /// Groups and partitions.
     pub keys: usize,
+    /// Of all rows. A message that needs a new row then fails.
+    pub disk_bytes: usize,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StateFigures {
+    /// Groups and partitions.
     pub keys: usize,
+    /// Of all rows in the store.
     pub bytes: usize,
-    /// Keys that were dropped at a limit since [`State::new`].
-    pub evicted: u64,
+    pub rows_in_memory: usize,
 }
 
-/// The state of one plan. At a limit, the least recently used key goes.
+/// The state of one plan. It never drops a row to make room.
 #[derive(Debug)]
 pub struct State {
     limits: StateLimits,
-    entries: BTreeMap<Key, Entry>,
-    by_use: BTreeSet<(u64, Key)>,
-    by_due: BTreeMap<Option<Sources>, BTreeSet<(u64, Key)>>,
-    /// Keys that are present or stored, so the set is bounded even if the changes are never taken.
-    changed: BTreeMap<Key, Stored>,
-    bytes: usize,
-    /// The rows of held values. They count as bytes and not as keys, because their group or series has a key already.
-    holds: usize,
-    evicted: u64,
+    cache: Cache,
+    /// `None`: all rows stay in memory.
+    stored: Option<StoredRows>,
+    totals: Totals,
+    has_refused: Cell<bool>,
     closed_ms: u64,
     closed_changed: bool,
     stepped_ms: u64,
@@ -61,45 +61,80 @@ pub struct State {
     time: Option<Time>,
     /// During a step of the date: the windows that have begun by this time are due.
     pub(super) cut_ms: Option<u64>,
+    pub(super) ending: Option<Ending>,
     /// The [version](crate::Host::removals_version) of the removals that have ended their held values.
     pub(super) removals_version: Option<u64>,
 }
 
-/// Whether the store has a row under a key.
-type Stored = bool;
-
-#[derive(Debug)]
-struct Entry {
-    bytes: Box<[u8]>,
-    due: Option<Due>,
-    used: u64,
+/// What the state knows of all rows, in memory or not.
+#[derive(Debug, Default)]
+struct Totals {
+    rows: usize,
+    /// The rows of held values. They are no keys, because their group or series has a key already.
+    holds: usize,
+    bytes: usize,
+    by_due: BTreeMap<Option<Sources>, BTreeSet<(u64, Key)>>,
 }
 
 impl State {
+    /// A state whose rows all stay in memory.
     pub fn new(limits: StateLimits) -> Self {
+        Self::with_store(limits, None)
+    }
+
+    /// An empty state. If the store has rows, each must be [restored](crate::Plan::restore) first.
+    pub fn with_store(limits: StateLimits, stored: Option<StoredRows>) -> Self {
         Self {
             limits,
-            entries: BTreeMap::new(),
-            by_use: BTreeSet::new(),
-            by_due: BTreeMap::new(),
-            changed: BTreeMap::new(),
-            bytes: 0,
-            holds: 0,
-            evicted: 0,
+            cache: Cache::default(),
+            stored,
+            totals: Totals::default(),
+            has_refused: Cell::new(false),
             closed_ms: 0,
             closed_changed: false,
             stepped_ms: 0,
             stepped_changed: false,
             time: None,
             cut_ms: None,
+            ending: None,
             removals_version: None,
         }
     }
 
-    /// Lower limits evict keys at once.
+    /// The caller deletes the stored rows.
+    pub fn clear(&mut self) {
+        *self = Self::with_store(self.limits, self.stored.take());
+    }
+
     pub fn set_limits(&mut self, limits: StateLimits) {
         self.limits = limits;
-        self.evict();
+        self.trim();
+    }
+
+    /// After a failed read, no result or change of this state may be used.
+    pub fn failure(&self) -> Option<&Unreadable> {
+        self.stored.as_ref()?.failure()
+    }
+
+    /// Whether rows could leave memory after [`Self::handle_sync`].
+    pub fn needs_sync(&self) -> bool {
+        self.stored.is_some() && self.cache.needs_sync(self.limits)
+    }
+
+    /// The store shows all changes that were taken.
+    pub fn handle_sync(&mut self) {
+        self.cache.handle_sync();
+        self.trim();
+    }
+
+    /// Whether the changes that the store lacks take so much memory that the rule must wait for the disk.
+    pub fn is_overfull(&self) -> bool {
+        self.cache.bytes() / 2 > self.limits.bytes
+    }
+
+    /// Whether a run has failed at [`StateLimits::disk_bytes`] since the last call.
+    pub fn take_refusal(&mut self) -> bool {
+        self.has_refused.take()
     }
 
     /// The time to which the rule has come. Without it, the dates of events count as those of an undisturbed node.
@@ -109,22 +144,23 @@ impl State {
     }
 
     pub fn figures(&self) -> StateFigures {
-        let keys = self.entries.len() - self.holds;
-        StateFigures { keys, bytes: self.bytes, evicted: self.evicted }
+        let Totals { rows, holds, bytes, .. } = self.totals;
+        StateFigures { keys: rows - holds, bytes, rows_in_memory: self.cache.len() }
+    }
+
+    /// Whether a window may close.
+    pub fn has_deadline(&self) -> bool {
+        !self.totals.by_due.is_empty() || self.ending.is_some()
     }
 
     /// The wall time at which the next window is due.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        self.by_due.values().filter_map(|groups| Some(groups.first()?.0)).min()
+        self.totals.by_due.values().filter_map(|groups| Some(groups.first()?.0)).min()
     }
 
     /// The rows that have changed since the last call. `None` deletes a row. Keys have at most 16 bytes.
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-        let row = |key: Key| {
-            let entry = self.entries.get(&key);
-            (key.0.to_vec(), entry.map(|entry| seal(&key.0, entry.used, &entry.bytes)))
-        };
-        let mut changes: Vec<_> = std::mem::take(&mut self.changed).into_keys().map(row).collect();
+        let mut changes = self.cache.take_changes();
         if std::mem::take(&mut self.closed_changed) {
             changes.push((CLOSED_KEY.into(), Some(seal(CLOSED_KEY, self.closed_ms, &[]))));
         }
@@ -134,47 +170,41 @@ impl State {
         changes
     }
 
+    /// `None`: the row is damaged, and counts as deleted.
     pub(crate) fn restore(&mut self, program: &Program, key: &[u8], value: &[u8]) -> Option<()> {
-        let (number, bytes) = unseal(key, value).filter(|(number, _)| *number <= LATEST_MS)?;
+        let content = unseal(key, value).filter(|(number, _)| *number <= LATEST_MS);
         if key == CLOSED_KEY {
-            self.closed_ms = number;
+            self.closed_ms = content?.0;
             return Some(());
         }
         if key == STEPPED_KEY {
-            self.stepped_ms = number;
+            self.stepped_ms = content?.0;
             return Some(());
         }
         let key = Key(key.try_into().ok()?);
-        let due = match key.kind() {
-            Key::SERIES => minicbor::decode::<Memories>(bytes).ok().map(|_| None)?,
-            Key::GROUP => {
-                let grouping = program.grouping.as_ref()?;
-                grouping.due(&grouping.decode(bytes)?)
-            }
-            Key::HOLD => {
-                let due = minicbor::decode::<Hold>(bytes).ok()?.row().due;
-                (due.is_none() || program.grouping.is_none()).then_some(due)?
-            }
-            _ => return None,
+        self.cache.get(key).inspect(|former| self.totals.remove(key, former));
+        let read = |(used, bytes): (u64, &[u8])| Some((used, program.row_of(key, bytes.into())?));
+        let Some((used, row)) = content.and_then(read) else {
+            self.cache.change(key, None, true);
+            return None;
         };
-        self.unlink(key);
-        self.changed.remove(&key);
-        self.link(key, Entry { bytes: bytes.into(), due, used: number });
-        self.evict();
+        self.totals.add(key, &row);
+        self.cache.load(key, used, row);
+        self.trim();
         Some(())
     }
 
-    pub(super) fn get(&self, key: Key) -> Option<&[u8]> {
-        self.entries.get(&key).map(|entry| &*entry.bytes)
+    pub(super) fn get(&self, key: Key) -> Option<Cow<'_, [u8]>> {
+        let cached = self.cache.get(key).map(|row| Cow::Borrowed(&*row.bytes));
+        cached.or_else(|| self.read(key).map(Cow::Owned))
     }
 
     pub(super) fn keys(&self, range: RangeInclusive<Key>) -> Vec<Key> {
-        self.entries.range(range).map(|(key, _)| *key).collect()
-    }
-
-    /// All keys, the least recently used first.
-    pub(super) fn keys_by_use(&self) -> Vec<Key> {
-        self.by_use.iter().map(|(_, key)| *key).collect()
+        let mut keys = self.store_with_more().map_or_default(|stored| stored.keys(&range));
+        keys.retain(|key| self.cache.get(*key).is_none() && !self.cache.is_ahead(*key));
+        keys.extend(self.cache.keys(range));
+        keys.sort_unstable();
+        keys
     }
 
     /// The time to which the rule has come, when it evaluates an event of this date.
@@ -207,11 +237,11 @@ impl State {
             let first = groups.first().copied().filter(|(end_ms, _)| *end_ms <= wall_ms)?;
             sources.is_none_or(|sources| first.0 <= reached_ms(sources)).then_some(first)
         };
-        self.by_due.iter().filter_map(due).min().map(|(_, key)| key)
+        self.totals.by_due.iter().filter_map(due).min().map(|(_, key)| key)
     }
 
     pub(super) fn latest_due(&self) -> Option<(u64, Key)> {
-        self.by_due.values().filter_map(|groups| groups.last().copied()).max()
+        self.totals.by_due.values().filter_map(|groups| groups.last().copied()).max()
     }
 
     /// The end of the window that was closed last. After a short step back of the clock, a message goes into the next one.
@@ -224,65 +254,94 @@ impl State {
         self.closed_ms = closed_ms;
     }
 
-    /// Rejects rows that would not fit even into an empty state.
+    /// Rejects rows that would not fit into memory, and new rows of a full state. The present rows may grow to twice the limit.
     pub(super) fn admit(&self, rows: &[(Key, Option<Row>)]) -> Result<(), EvalError> {
-        let sizes = rows.iter().filter_map(|(_, row)| Some(size_bytes(&row.as_ref()?.bytes)));
-        let counted = rows.iter().filter(|(key, row)| row.is_some() && key.kind() != Key::HOLD);
-        let StateLimits { bytes, keys } = self.limits;
-        let (needed, limit, unit) = match (sizes.sum(), counted.count()) {
-            (needed, _) if needed > bytes => (needed, bytes, "bytes"),
-            (_, needed) if needed > keys => (needed, keys, "keys"),
-            _ => return Ok(()),
+        let StateLimits { bytes, disk_bytes, .. } = self.limits;
+        let mut written = rows.iter().filter_map(|(key, row)| Some((*key, row.as_ref()?)));
+        let needed: usize = written.clone().map(|(_, row)| memory_bytes(row)).sum();
+        if needed > bytes {
+            return Err(EvalError::Limit(format!(
+                "the message needs {needed} bytes of state, and the limit is {bytes} (rules.state_bytes_max)"
+            )));
+        }
+        let lacks_room = |(key, row): (Key, &Row)| {
+            let grows = |former: Cow<'_, [u8]>| former.len() < row.bytes.len();
+            self.get(key).is_none_or(|former| self.totals.bytes / 2 >= disk_bytes && grows(former))
         };
-        Err(EvalError::Limit(format!(
-            "the message needs {needed} {unit} of state, and the limit is {limit} (rules.state_{unit}_max)"
-        )))
+        if self.totals.bytes >= disk_bytes && written.any(lacks_room) {
+            self.has_refused.set(true);
+            return Err(EvalError::Limit(format!(
+                "the rule's state is full at {disk_bytes} bytes (rules.state_disk_bytes_max); raise the limit, or give the rule fewer keys"
+            )));
+        }
+        Ok(())
     }
 
-    /// Replaces or deletes rows, and then evicts others.
-    pub(super) fn write(&mut self, rows: Vec<(Key, Option<Row>)>) {
+    /// Replaces or deletes rows.
+    pub(super) fn write(&mut self, program: &Program, rows: Vec<(Key, Option<Row>)>) {
         for (key, row) in rows {
-            self.replace(key, row);
+            let is_cached = self.cache.get(key).is_some();
+            let stored =
+                (!is_cached).then(|| program.row_of(key, self.read(key)?.into())).flatten();
+            let former = self.cache.get(key).or(stored.as_ref());
+            let existed = former.inspect(|former| self.totals.remove(key, former)).is_some();
+            row.iter().for_each(|row| self.totals.add(key, row));
+            self.cache.change(key, row, existed);
         }
-        self.evict();
+        self.trim();
     }
 
-    fn evict(&mut self) {
-        while (self.figures().keys > self.limits.keys || self.bytes > self.limits.bytes)
-            && let Some((_, key)) = self.by_use.first()
-        {
-            self.replace(*key, None);
-            self.evicted += 1;
-        }
+    /// The store, if it has rows that are not in memory.
+    fn store_with_more(&self) -> Option<&StoredRows> {
+        self.stored.as_ref().filter(|_| self.totals.rows > self.cache.len())
     }
 
-    fn replace(&mut self, key: Key, row: Option<Row>) {
-        let existed = self.unlink(key);
-        let stored = *self.changed.entry(key).or_insert(existed);
-        if let Some(Row { bytes, due }) = row {
-            let used = self.by_use.last().map_or(0, |(used, _)| used + 1);
-            self.link(key, Entry { bytes, due, used });
-        } else if !stored {
-            self.changed.remove(&key);
-        }
+    /// A row that is not in memory.
+    fn read(&self, key: Key) -> Option<Vec<u8>> {
+        self.store_with_more().filter(|_| !self.cache.is_ahead(key))?.get(key)
     }
 
-    fn link(&mut self, key: Key, entry: Entry) {
-        self.bytes += size_bytes(&entry.bytes);
+    fn trim(&mut self) {
+        if self.stored.is_some() {
+            self.cache.trim(self.limits);
+        }
+    }
+}
+
+impl Program {
+    /// `None`: this rule cannot have written these bytes.
+    fn row_of(&self, key: Key, bytes: Box<[u8]>) -> Option<Row> {
+        let due = match key.kind() {
+            Key::SERIES => minicbor::decode::<Memories>(&bytes).ok().map(|_| None)?,
+            Key::GROUP => {
+                let grouping = self.grouping.as_ref()?;
+                grouping.due(&grouping.decode(&bytes)?)
+            }
+            Key::HOLD => {
+                let due = minicbor::decode::<Hold>(&bytes).ok()?.row().due;
+                (due.is_none() || self.grouping.is_none()).then_some(due)?
+            }
+            _ => return None,
+        };
+        Some(Row { bytes, due })
+    }
+}
+
+impl Totals {
+    fn add(&mut self, key: Key, row: &Row) {
+        self.rows += 1;
         self.holds += usize::from(key.kind() == Key::HOLD);
-        self.by_use.insert((entry.used, key));
-        if let Some((sources, due_ms)) = entry.due {
+        self.bytes += STORED_OVERHEAD_BYTES + row.bytes.len();
+        if let Some((sources, due_ms)) = row.due {
             self.by_due.entry(sources).or_default().insert((due_ms, key));
         }
-        self.entries.insert(key, entry);
     }
 
-    fn unlink(&mut self, key: Key) -> bool {
-        let Some(entry) = self.entries.remove(&key) else { return false };
-        self.bytes -= size_bytes(&entry.bytes);
+    fn remove(&mut self, key: Key, row: &Row) {
+        self.rows -= 1;
         self.holds -= usize::from(key.kind() == Key::HOLD);
-        self.by_use.remove(&(entry.used, key));
-        if let Some((sources, due_ms)) = entry.due
+        self.bytes -= STORED_OVERHEAD_BYTES + row.bytes.len();
+        if let Some((sources, due_ms)) = row.due
             && let Some(groups) = self.by_due.get_mut(&sources)
         {
             groups.remove(&(due_ms, key));
@@ -290,26 +349,5 @@ impl State {
                 self.by_due.remove(&sources);
             }
         }
-        true
     }
-}
-
-fn size_bytes(row: &[u8]) -> usize {
-    ROW_OVERHEAD_BYTES + row.len()
-}
-
-fn seal(key: &[u8], number: u64, bytes: &[u8]) -> Vec<u8> {
-    let mut value = [&[FORMAT][..], &number.to_be_bytes(), bytes].concat();
-    value.extend(checksum(key, &value));
-    value
-}
-
-fn unseal<'v>(key: &[u8], value: &'v [u8]) -> Option<(u64, &'v [u8])> {
-    let (content, sum) = value.split_last_chunk()?;
-    let (number, bytes) = content.strip_prefix(&[FORMAT])?.split_first_chunk()?;
-    (*sum == checksum(key, content)).then_some((u64::from_be_bytes(*number), bytes))
-}
-
-fn checksum(key: &[u8], content: &[u8]) -> [u8; 8] {
-    xxh3_64_with_seed(content, xxh3_64(key)).to_be_bytes()
 }

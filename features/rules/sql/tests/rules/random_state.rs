@@ -24,18 +24,24 @@ proptest! {
     #![proptest_config(seeded(200))]
 
     #[test]
-    fn restarts_change_no_result(
+    fn restarts_and_a_small_cache_change_no_result(
         sql in select(RULES),
-        limits in (2..8_usize, 900..4000_usize),
-        inputs in prop::collection::vec((input(), 0..4), 1..50),
+        limits in (1..8_usize, 900..4000_usize),
+        inputs in prop::collection::vec((input(), 0..6), 1..50),
     ) {
-        let limits = StateLimits { keys: limits.0, bytes: limits.1 };
-        let [mut steady, mut restarted] = [(); 2].map(|()| Running::within(limits, compile(Dialect::Aws, sql)));
+        let limits = StateLimits { keys: limits.0, bytes: limits.1, ..ROOMY };
+        let mut restarted = Running::within(limits, compile(Dialect::Aws, sql));
+        let mut steady = Running::within(limits, compile(Dialect::Aws, sql));
+        steady.state = outpost_rule_sql::State::new(limits);
         let mut wall_ms = 1_000_000_u64;
         for ((step_ms, client, payload), luck) in inputs {
             wall_ms = wall_ms.saturating_add_signed(step_ms);
-            if luck < 2 {
+            if luck < 4 {
                 restarted.save();
+            }
+            if luck < 3 {
+                restarted.sync();
+                prop_assert!(restarted.state.figures().rows_in_memory <= limits.keys);
             }
             if luck == 0 {
                 // A crash takes back the message that was not saved.
@@ -48,9 +54,30 @@ proptest! {
             let ours = steady.state.figures();
             let theirs = restarted.state.figures();
             prop_assert_eq!((ours.keys, ours.bytes), (theirs.keys, theirs.bytes));
-            prop_assert!(ours.keys <= limits.keys && ours.bytes <= limits.bytes);
         }
         prop_assert_eq!(steady.finish(), restarted.finish());
+    }
+
+    #[test]
+    fn new_sql_leaves_no_message_out_of_the_results(
+        (window, times) in select(&[("TUMBLINGWINDOW(ss, 2)", 1), ("HOPPINGWINDOW(ss, 6, 2)", 3), ("SESSIONWINDOW(ss, 5, 1)", 1), ("COUNTWINDOW(4)", 1)]),
+        inputs in prop::collection::vec((0..1500_u64, input(), any::<bool>()), 1..50),
+    ) {
+        let sql = format!("SELECT VALUE count(*) FROM 't' GROUP BY clientid(), {window}");
+        let mut rule = Running::within(StateLimits { keys: 1, ..ROOMY }, compile(Dialect::Aws, &sql));
+        let mut wall_ms = 1_000_000_u64;
+        let mut counted = 0;
+        for (step_ms, (_, client, _), syncs) in &inputs {
+            wall_ms += step_ms;
+            counted += rule.send(wall_ms, client, "{}").parse().unwrap_or(0);
+            if *syncs {
+                rule.save();
+                rule.sync();
+            }
+        }
+        rule.plan.begin_ending(&mut rule.state, wall_ms);
+        counted += rule.finish().split_whitespace().map(|count| count.parse::<usize>().unwrap()).sum::<usize>();
+        prop_assert_eq!(counted, times * inputs.len());
     }
 
     #[test]

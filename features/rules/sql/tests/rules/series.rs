@@ -113,7 +113,7 @@ fn a_payload_that_is_not_json_changes_no_memory() {
 #[test]
 fn messages_without_a_client_have_a_series_for_each_topic() {
     let plan = compile(Dialect::Aws, "SELECT lag(t) AS was FROM 'hw/+'");
-    let mut state = State::new(StateLimits { bytes: 4_096, keys: 8 });
+    let mut state = State::new(StateLimits { bytes: 4_096, keys: 8, ..ROOMY });
     let mut results = Vec::new();
     for (topic, payload) in [("hw/a", r#"{"t":1}"#), ("hw/b", r#"{"t":2}"#), ("hw/a", r#"{"t":3}"#)]
     {

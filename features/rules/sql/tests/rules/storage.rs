@@ -6,41 +6,80 @@ use crate::support::{ROOMY, Running, compile};
 
 const LAG: &str = "SELECT VALUE lag(t) OVER (PARTITION BY clientid()) FROM 't'";
 
-#[test]
-fn the_least_recently_used_key_goes_and_is_counted() {
-    let mut rule = Running::within(StateLimits { keys: 2, ..ROOMY }, compile(Dialect::Aws, LAG));
-    let outcomes = ["a", "b", "a", "c", "a", "b"].map(|client| {
-        rule.save();
-        rule.send(0, client, r#"{"t":1}"#)
-    });
-    assert_eq!(outcomes, ["Empty", "Empty", "1", "Empty", "1", "Empty"]);
-    assert!(matches!(rule.state.figures(), StateFigures { keys: 2, evicted: 2, .. }));
-    rule.save();
-    assert_eq!(rule.store.len(), 2);
+fn send_to_each(rule: &mut Running, clients: usize, t: u32) -> Vec<String> {
+    let payload = format!(r#"{{"t":{t}}}"#);
+    (0..clients).map(|client| rule.send(0, &client.to_string(), &payload)).collect()
 }
 
 #[test]
-fn a_state_that_is_never_saved_remembers_no_evicted_keys() {
+fn a_key_that_has_left_memory_comes_back_from_the_store() {
+    let mut rule = Running::within(StateLimits { keys: 2, ..ROOMY }, compile(Dialect::Aws, LAG));
+    send_to_each(&mut rule, 3_000, 1);
+    rule.save();
+    assert_eq!(rule.state.figures().rows_in_memory, 3_000, "the store does not show them yet");
+    assert!(rule.state.needs_sync());
+    rule.sync();
+    assert!(matches!(rule.state.figures(), StateFigures { keys: 3_000, rows_in_memory: 2, .. }));
+    assert_eq!(send_to_each(&mut rule, 3_000, 2), vec!["1"; 3_000]);
+    rule.save();
+    rule.restart();
+    assert!(matches!(rule.state.figures(), StateFigures { keys: 3_000, rows_in_memory: 2, .. }));
+    assert_eq!(send_to_each(&mut rule, 3_000, 3), vec!["2"; 3_000]);
+}
+
+#[test]
+fn a_pass_over_the_state_reaches_the_keys_in_the_store() {
+    let sql = "SELECT VALUE changed(t) OVER (PARTITION BY clientid()) FROM 't'";
+    let mut rule = Running::within(StateLimits { keys: 2, ..ROOMY }, compile(Dialect::Aws, sql));
+    send_to_each(&mut rule, 3_000, 1);
+    rule.save();
+    rule.sync();
+    rule.plan.forget_changes(&mut rule.state);
+    assert_eq!(rule.state.figures(), StateFigures::default());
+    assert_eq!(send_to_each(&mut rule, 3_000, 1), vec!["true"; 3_000]);
+}
+
+#[test]
+fn a_state_that_is_never_saved_asks_its_rule_to_wait() {
     let limits = StateLimits { bytes: 10_000, ..ROOMY };
     let mut rule = Running::within(limits, compile(Dialect::Aws, LAG));
-    (0..1000).for_each(|client| drop(rule.send(0, &client.to_string(), r#"{"t":1}"#)));
-    let StateFigures { keys, bytes, evicted } = rule.state.figures();
-    assert!((9_000..=10_000).contains(&bytes));
-    assert_eq!((keys + evicted as usize, rule.state.take_changes().len()), (1000, keys));
+    send_to_each(&mut rule, 50, 1);
+    assert!(!rule.state.is_overfull());
+    send_to_each(&mut rule, 100, 1);
+    assert!(rule.state.is_overfull());
+    rule.save();
+    rule.sync();
+    assert!(!rule.state.is_overfull());
 }
 
 #[test]
-fn lower_limits_evict_at_once_and_at_a_restore() {
-    let mut rule = Running::new(LAG);
-    (0..10).for_each(|client| drop(rule.send(0, &client.to_string(), r#"{"t":1}"#)));
+fn a_full_state_refuses_new_keys_and_serves_the_others() {
+    let limits = StateLimits { keys: 2, disk_bytes: 500, ..ROOMY };
+    let mut rule = Running::within(limits, compile(Dialect::Aws, LAG));
+    let first = send_to_each(&mut rule, 20, 1);
+    let admitted = first.iter().take_while(|outcome| *outcome == "Empty").count();
+    assert_eq!(admitted, 9);
+    assert!(rule.state.take_refusal() && !rule.state.take_refusal());
     rule.save();
-    rule.state.set_limits(StateLimits { keys: 5, ..ROOMY });
-    assert_eq!(rule.state.figures().evicted, 5);
-    rule.limits.keys = 1;
-    rule.restart();
-    assert_eq!(rule.send(0, "9", r#"{"t":2}"#), "1");
+    rule.sync();
+    let second = send_to_each(&mut rule, 20, 2_000);
+    assert_eq!(second[..admitted], vec!["1"; admitted]);
+    assert!(second[admitted..].iter().all(|it| it.contains("(rules.state_disk_bytes_max)")));
+    let text = format!(r#"{{"t":"{}"}}"#, "x".repeat(1_000));
+    assert_eq!(rule.send(0, "0", &text), "2000");
+    assert!(rule.send(0, "1", &text).contains("(rules.state_disk_bytes_max)"));
+}
+
+#[test]
+fn a_row_that_cannot_be_read_is_a_failure_of_the_state() {
+    let mut rule = Running::within(StateLimits { keys: 1, ..ROOMY }, compile(Dialect::Aws, LAG));
+    send_to_each(&mut rule, 2, 1);
     rule.save();
-    assert_eq!(rule.store.len(), 1);
+    rule.sync();
+    *rule.disk.0.lock().unwrap() = None;
+    assert_eq!((&*rule.send(0, "1", r#"{"t":2}"#), rule.state.failure()), ("1", None));
+    rule.send(0, "0", r#"{"t":2}"#);
+    assert_eq!(rule.state.failure().unwrap().0, "bad sector");
 }
 
 #[test]
@@ -54,7 +93,7 @@ fn an_error_leaves_the_state_unchanged() {
     assert_eq!(rule.series("0"), "module trap has trapped");
     assert!(rule.send(0, "a", &text(2000)).ends_with("limit is 1000 (rules.state_bytes_max)"));
     assert!(rule.send(0, "b", &text(20_000)).ends_with("(STATE_VALUE_BYTES_MAX)"));
-    assert_eq!((rule.state.take_changes(), rule.state.figures().evicted), (vec![], 0));
+    assert_eq!(rule.state.take_changes(), vec![]);
     assert_eq!(rule.series("2"), "[1]");
 }
 

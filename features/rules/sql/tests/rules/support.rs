@@ -1,13 +1,18 @@
 //! A message, a host, and a rule that runs as in an engine.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
+use outpost_keyed::{Change, MemoryRows, Row, Rows, Unreadable};
 use outpost_model::{MessageId, MessageProperties};
 use outpost_model::{Quality, Reading};
-use outpost_rule_sql::{Dialect, EvalError, Event, Host, Plan, State, StateLimits, Verdict};
+use outpost_rule_sql::{
+    Dialect, EvalError, Event, Host, Plan, State, StateLimits, StoredRows, Verdict,
+};
 use proptest::test_runner::{Config, RngSeed};
 
-pub const ROOMY: StateLimits = StateLimits { bytes: 1 << 24, keys: 10_000 };
+pub const ROOMY: StateLimits = StateLimits { bytes: 1 << 24, keys: 10_000, disk_bytes: 1 << 30 };
 
 /// The message of the reference's examples.
 pub fn message(payload: &(impl AsRef<[u8]> + ?Sized)) -> Event<'_> {
@@ -129,12 +134,36 @@ pub fn seeded(cases: u32) -> Config {
     Config { rng_seed: RngSeed::Fixed(19), cases, failure_persistence: None, ..Config::default() }
 }
 
+/// The rows that a store shows. `None`: each read fails.
+pub struct Disk(pub Mutex<Option<MemoryRows>>);
+
+impl Disk {
+    fn read<T>(
+        &self,
+        read: impl FnOnce(&MemoryRows) -> Result<T, Unreadable>,
+    ) -> Result<T, Unreadable> {
+        read(self.0.lock().unwrap().as_ref().ok_or_else(|| Unreadable("bad sector".into()))?)
+    }
+}
+
+impl Rows for Disk {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Unreadable> {
+        self.read(|rows| rows.get(key))
+    }
+
+    fn scan(&self, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Row>, Unreadable> {
+        self.read(|rows| rows.scan(prefix, from, limit))
+    }
+}
+
 pub struct Running {
     pub plan: Plan,
     pub state: State,
     pub limits: StateLimits,
     pub host: Site,
+    /// The saved rows. The disk shows them after a sync.
     pub store: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub disk: Arc<Disk>,
     /// The outcomes of the windows that time has closed.
     pub closed: Vec<String>,
 }
@@ -146,9 +175,10 @@ impl Running {
     }
 
     pub fn within(limits: StateLimits, plan: Plan) -> Self {
-        let state = State::new(limits);
+        let disk = Arc::new(Disk(Mutex::new(Some(MemoryRows::default()))));
+        let state = State::with_store(limits, Some(StoredRows::new(disk.clone())));
         let host = Site::default();
-        Self { plan, state, limits, host, store: BTreeMap::new(), closed: Vec::new() }
+        Self { plan, state, limits, host, store: BTreeMap::new(), disk, closed: Vec::new() }
     }
 
     pub fn send(&mut self, wall_ms: u64, client_id: &str, payload: &str) -> String {
@@ -201,9 +231,19 @@ impl Running {
         }
     }
 
+    /// Lets the disk show what was saved.
+    pub fn sync(&mut self) {
+        let change = |(key, value): (_, _)| Change { key, value: Some(value) };
+        let mut rows = MemoryRows::default();
+        rows.apply(self.store.clone().into_iter().map(change));
+        *self.disk.0.lock().unwrap() = Some(rows);
+        self.state.handle_sync();
+    }
+
     /// Drops the state, and loads what was saved.
     pub fn restart(&mut self) {
-        self.state = State::new(self.limits);
+        self.sync();
+        self.state = State::with_store(self.limits, Some(StoredRows::new(self.disk.clone())));
         for (key, value) in &self.store {
             assert!(self.plan.restore(&mut self.state, key, value));
         }

@@ -139,6 +139,7 @@ fn groups_close_one_by_one_with_the_fields_of_their_last_message() {
         is_time_uncertain: false,
         sources: outpost_rule_sql::Sources::Local,
         is_early: false,
+        is_partial: false,
         verdict: Ok(Verdict::Fired),
     };
     assert_eq!(plan.close_window(state, 10_000, host, &mut results), Some(closed));
@@ -211,4 +212,21 @@ fn a_step_closes_no_window_and_keeps_overdue_ones_apart() {
         }
         assert_eq!(rule.finish(), "[0,1000,2] [7000,8000,1]");
     }
+}
+
+#[test]
+fn new_sql_closes_the_open_windows_as_partial() {
+    let ended = |window: &str| {
+        let columns = "sum(t) AS t, window_start() AS a, window_end() AS b";
+        let mut rule = Running::new(&format!("SELECT {columns} FROM 't' GROUP BY {window}"));
+        rule.series("1 2 4");
+        rule.closed.clear();
+        rule.plan.begin_ending(&mut rule.state, 2_500);
+        rule.finish()
+    };
+    assert_eq!(ended("TUMBLINGWINDOW(hh, 1)"), r#"{"t":7,"a":0,"b":2500,"partial":true}"#);
+    assert_eq!(ended("SESSIONWINDOW(ss, 60, 5)"), r#"{"t":7,"a":0,"b":2500,"partial":true}"#);
+    assert_eq!(ended("COUNTWINDOW(2)"), r#"{"t":4,"a":2000,"b":2000,"partial":true}"#);
+    assert_eq!(ended("COUNTWINDOW(3, 1)"), "", "each message is in a result");
+    assert_eq!(ended("SLIDINGWINDOW(ss, 9)"), "");
 }

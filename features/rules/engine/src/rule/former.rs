@@ -1,0 +1,89 @@
+//! Earlier versions of a rule. After new SQL, they get turns until their open windows have closed as partial.
+//!
+//! A state with windows names its rule in a row of its own, so that a crash after the edit loses none of them.
+
+use std::sync::Arc;
+
+use outpost_rule_sql::State;
+use outpost_store::{ReadError, Space, Store};
+
+use super::turn::Turn;
+use super::{Round, Rule};
+use crate::aside::Aside;
+use crate::strikes::Strikes;
+use crate::{Commit, Definition, Program, Settings, rows};
+
+/// The key of the rule's name and definition, among the rows of its state.
+pub(super) const ROW: &[u8] = b"rule";
+
+impl Rule {
+    /// The version that has left this state behind. `None`: its windows need no results.
+    pub fn of_stored_state(
+        state_id: u64,
+        store: &Arc<dyn Store>,
+        settings: &Settings,
+        commit: &mut Commit,
+    ) -> Result<Option<Self>, ReadError> {
+        let read = |row: bytes::Bytes| {
+            let (name, definition): (String, Definition) = serde_json::from_slice(&row).ok()?;
+            Some((name, Arc::new(Program::compile(definition).ok()?)))
+        };
+        let row = store.get(Space::Meta, &rows::state(state_id, ROW))?;
+        let Some((name, program)) = row.and_then(read) else { return Ok(None) };
+        let mut former = Self::new(&name, Aside::default(), settings);
+        former.open_state(state_id, Some(store), true, settings);
+        former.restore(&program, commit);
+        former.program = Ok(program);
+        Ok(Some(former))
+    }
+
+    /// Stores the version in force beside its state.
+    pub(super) fn describe_state(&self, commit: &mut Commit) {
+        let Some(program) = self.program.as_ref().ok().filter(|it| it.plan.has_window()) else {
+            return;
+        };
+        let row = serde_json::to_vec(&(self.name(), program.definition())).ok();
+        commit.rows.push((rows::state(self.state_id, ROW), row.filter(|_| self.enabled)));
+    }
+
+    /// Gives up the state of the version in force.
+    pub(super) fn retire_state(&mut self, settings: &Settings, commit: &mut Commit) {
+        let has_window = self.program.as_ref().is_ok_and(|program| program.plan.has_window());
+        if !self.enabled || !has_window || self.state.figures().keys == 0 {
+            return commit.cleared.push(rows::state(self.state_id, &[]));
+        }
+        let former = Self {
+            version: self.version,
+            program: self.program.clone(),
+            state_id: self.state_id,
+            state: std::mem::replace(&mut self.state, State::new(settings.state)),
+            ..Self::new(self.name(), Aside::default(), settings)
+        };
+        self.formers.push(former);
+    }
+
+    /// Closes windows of the oldest earlier version, for the time of one turn.
+    pub fn end_former(&mut self, round: &mut Round<'_>) {
+        let Some(former) = self.formers.first_mut() else { return };
+        let is_done = former.close_partial_windows(round);
+        self.counts.add_all(&std::mem::take(&mut former.counts));
+        self.last_error = former.last_error.take().or(self.last_error.take());
+        round.commit.note_failure(&former.state);
+        if is_done {
+            round.commit.cleared.push(rows::state(self.formers.remove(0).state_id, &[]));
+        } else {
+            former.save(round);
+        }
+    }
+
+    /// `false`: the turn was over first.
+    fn close_partial_windows(&mut self, round: &mut Round<'_>) -> bool {
+        let Ok(program) = self.program.clone() else { return true };
+        let date_ms = round.time.date.unix_ms();
+        // A version that fails must not hold up the one that mends it.
+        self.strikes = Strikes::default();
+        self.state.set_time(round.time);
+        program.plan.begin_ending(&mut self.state, date_ms);
+        Turn::new(self, &program, round, false).close_windows(date_ms)
+    }
+}
