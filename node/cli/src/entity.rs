@@ -186,8 +186,9 @@ fn kinds(kinds: &[KindStatus]) -> String {
             kind.cause.clone().unwrap_or_default(),
         ]
     };
-    let none = "no program has entities here; docs/guides/entities.md shows how to write some\n";
-    table(head, kinds.iter().map(row)).unwrap_or_else(|| none.to_owned())
+    let guide = outpost_node::docs::url("guides/entities.md");
+    let none = || format!("no program has entities here; {guide} shows how to write some\n");
+    table(head, kinds.iter().map(row)).unwrap_or_else(none)
 }
 
 fn card(entity: &answers::Entity) -> String {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use outpost_actors::shard::{FeedEntry, FeedError};
 use outpost_shadow::parse_topic;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
 use super::{ShadowCommand, ShadowHandle};
-use crate::http::BoxFuture;
 use crate::mqtt::data_thread::DataThreadHandle;
 
 /// Updates that wait for the service at once, and their bytes.

@@ -87,3 +87,107 @@ impl Rule {
         Turn::new(self, &program, round, false).close_windows(date_ms)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use outpost_model::node_time::Stamp;
+    use outpost_model::{NodeId, Time};
+    use outpost_rule_sql::{Event, NoHost, StateLimits};
+    use outpost_store::memory::MemoryStore;
+    use outpost_wasm::Catalog;
+    use serde_json::json;
+
+    use super::*;
+    use crate::request::Reading;
+    use crate::{Engine, History, Input, ShadowError, Surroundings};
+
+    const SUM: &str = "SELECT sum(v) AS total FROM 'in' GROUP BY TUMBLINGWINDOW(hh, 1)";
+
+    struct Nothing;
+
+    impl Surroundings for Nothing {
+        fn shadow(&mut self, _: &str, _: Option<&str>) -> Result<Option<Vec<u8>>, ShadowError> {
+            Ok(None)
+        }
+
+        fn random(&mut self) -> u64 {
+            0
+        }
+
+        fn cpu_us(&mut self) -> u64 {
+            0
+        }
+    }
+
+    fn settings() -> Settings {
+        Settings {
+            node: "a".to_owned(),
+            sinks: [].into(),
+            state: StateLimits { bytes: 1 << 20, keys: 1, disk_bytes: 1 << 20 },
+            message_cpu_ms_max: 100,
+            message_bytes_max: 1 << 20,
+            aside_messages_max: None,
+            takeover_ms: 0,
+            backlog_wait_ms: 0,
+            is_public: false,
+        }
+    }
+
+    fn history(sql: &str, state_id: u64) -> History {
+        let actions = [json!({ "publish": { "topic": "out" } })];
+        let definition = json!({ "sql": sql, "dialect": "aws", "actions": actions });
+        let program = Program::load(serde_json::from_value(definition).unwrap()).unwrap();
+        let mut history = History::new();
+        history.push(&program, "", 0, state_id);
+        history
+    }
+
+    /// The store of a rule `sum` with one message in a window.
+    fn store_with_open_window() -> Arc<dyn Store> {
+        let mut commit = Commit::default();
+        let mut rule = Rule::new("sum", Aside::default(), &settings());
+        rule.configure(&history(SUM, 1), (None, false), &settings(), &mut commit);
+        let event = Event { topic: "in", payload: br#"{"v":7}"#, ..Event::default() };
+        let program = rule.program.clone().unwrap();
+        program.plan.step(&mut rule.state, &event, &mut NoHost, &mut Vec::new()).unwrap();
+        let changes = rule.state.take_changes().into_iter();
+        let all = changes.map(|(key, value)| (rows::state(1, &key), value)).chain(commit.rows);
+        let all = all.map(|(key, value)| ((Space::Meta, key.into()), value.unwrap().into()));
+        Arc::new(MemoryStore::with_rows(1, all.collect()))
+    }
+
+    fn first_round(name: &str) -> Commit {
+        let rules = [(name.to_owned(), history("SELECT v FROM 'in'", 2).encode().into())].into();
+        let store = store_with_open_window();
+        let mut engine =
+            Engine::open(settings(), &rules, &Catalog::default(), &store, &[]).unwrap();
+        let reading = Reading::Entries { entries: Vec::new(), is_all: true };
+        let input = Input {
+            time: Time::undisturbed(1_000),
+            started: Stamp::default(),
+            me: NodeId(1),
+            ready: Vec::new(),
+            readings: vec![(Arc::clone(&engine.rule(name).unwrap().feed), reading)],
+            held: BTreeMap::new(),
+            nodes: None,
+            sites: None,
+        };
+        engine.run(input, &mut Nothing)
+    }
+
+    #[test]
+    fn a_crash_just_after_an_edit_loses_no_window() {
+        let commit = first_round("sum");
+        let results: Vec<_> = commit.outputs.iter().map(|(.., it)| &it.message.payload).collect();
+        assert_eq!(results, [r#"{"total":7,"partial":true}"#]);
+        assert_eq!(commit.cleared, [rows::state(1, &[])]);
+    }
+
+    #[test]
+    fn the_windows_of_a_removed_rule_give_no_result() {
+        let commit = first_round("other");
+        assert_eq!((commit.outputs.len(), commit.cleared), (0, vec![rows::state(1, &[])]));
+    }
+}
