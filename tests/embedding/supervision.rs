@@ -205,6 +205,44 @@ async fn a_timer_that_has_failed_is_a_problem_until_it_succeeds() {
     node.stop().await;
 }
 
+/// Its timer `broken` always fails.
+struct Limping(Pen);
+
+impl Actor for Limping {
+    type Message = String;
+
+    async fn start(&mut self, context: &Context) -> Result<(), BoxError> {
+        context.every("broken", Duration::from_millis(1));
+        context.every("healthy", Duration::from_millis(50));
+        Ok(())
+    }
+
+    async fn handle_timer(&mut self, timer: &str, _: &Context) -> Result<(), BoxError> {
+        self.0.try_send(timer.to_owned())?;
+        if timer == "broken" { Err("no sensor".into()) } else { Ok(()) }
+    }
+
+    async fn handle(&mut self, _: String, _: &Context) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
+
+#[e2e]
+async fn a_timer_that_keeps_failing_pauses_alone() {
+    let (pen, mut diary) = diary();
+    let make = move || Limping(pen.clone());
+    let node = Node::builder().temporary().spawn("limping", Mailbox::default(), make);
+    let node = node.start().await.unwrap();
+    let mut lines = Vec::new();
+    let count = |lines: &[String], timer| lines.iter().filter(|line| *line == timer).count();
+    while count(&lines, "broken") < 7 {
+        lines.push(diary.next().await);
+    }
+    // The pauses of the broken timer add up to 126 periods of the healthy one.
+    assert!(count(&lines, "healthy") > 14, "{lines:?}");
+    node.stop().await;
+}
+
 /// Its timer `vent` fails once, and each message `error` fails once.
 struct Greenhouse(Pen, Arc<AtomicBool>);
 

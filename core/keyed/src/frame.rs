@@ -27,6 +27,9 @@ pub(crate) enum Body {
         /// The sender has forgotten all earlier frames, and needs a `Stand` in return.
         #[n(2)]
         is_new: bool,
+        /// The sender's copy has the receiver among its keepers.
+        #[n(3)]
+        lists_you: bool,
     },
     /// From the runner to a source.
     #[n(1)]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_model::NodeId;
 
+use crate::choice::Role;
 use crate::frame::{Header, Stand};
 use crate::marks::Marks;
 
@@ -32,6 +33,8 @@ pub struct View {
     pub members: BTreeSet<NodeId>,
     /// The nodes that are known to have the code.
     pub holders: BTreeSet<NodeId>,
+    /// The nodes that have given the code up, and may still have a copy.
+    pub retired: BTreeSet<NodeId>,
     /// The nodes that are forgotten, or known to be without the code now.
     pub gone: BTreeSet<NodeId>,
     /// This node has seeds, and has never met a member.
@@ -61,6 +64,8 @@ pub enum Standing {
     },
     /// The copy lacks so many released entries, and an absent keeper may have them.
     Behind(u64),
+    /// This node has a newer copy, or may have one, and does not run the job.
+    Outdated(NodeId),
     /// No reachable node may run the job.
     Stuck,
 }
@@ -70,6 +75,8 @@ pub enum Standing {
 pub(crate) struct Peer {
     pub stand: Stand,
     pub released: Marks,
+    /// Its copy has this node among the keepers.
+    pub lists_me: bool,
 }
 
 pub(crate) struct Facts<'a> {
@@ -123,10 +130,27 @@ impl Facts<'_> {
         (!is_enough).then_some(Standing::Paused { reached, keepers })
     }
 
-    /// A copy that lacks released entries runs only when no holder of the code can have a better one.
+    /// A copy that lacks released entries runs only when no node can have a better one.
     pub fn is_behind(&self, lacks: u64) -> bool {
-        let is_better = |peer: &Peer| peer.stand.keeps && peer.stand.lacks < lacks;
-        lacks > 0 && (!self.reaches(&self.view.holders) || self.peers.values().any(is_better))
+        let is_better = |peer: &Peer| peer.stand.part.copy.is_some() && peer.stand.lacks < lacks;
+        let is_known = self.reaches(&self.view.holders) && self.reaches(&self.view.retired);
+        lacks > 0 && (!is_known || self.peers.values().any(is_better))
+    }
+
+    /// Whether a peer's copy has gone on without this node. Marks cannot tell, because work may need no entry.
+    /// `None`: the peer's copy is changing.
+    pub fn is_outdated_by(&self, peer: &Peer, lacks: u64) -> Option<bool> {
+        let Stand { part, keeps, .. } = peer.stand;
+        let is_changing = keeps && matches!(part.role, Role::Runs { .. } | Role::Follows(_));
+        let own = self.header.map(|it| (it.position.epoch, it.position.number));
+        let is_dropped = own.is_none() || !peer.lists_me;
+        (!is_changing).then_some(is_dropped && part.copy > own && peer.stand.lacks <= lacks)
+    }
+
+    /// An absent node that has given the code up, and may have been the last keeper.
+    pub fn absent_retired(&self) -> Option<NodeId> {
+        let may_be_last = |id: &NodeId| self.header.is_none_or(|it| it.keepers.contains(&id.0));
+        self.view.retired.iter().copied().find(|id| may_be_last(id) && !self.peers.contains_key(id))
     }
 
     /// Whether a node that is no keeper may begin the state, or go on with a copy whose keepers have lost theirs. `has_waited`: members
@@ -137,7 +161,7 @@ impl Facts<'_> {
         is_known && self.reaches(&self.view.holders) && !self.peers.values().any(is_rival)
     }
 
-    fn reaches(&self, nodes: &BTreeSet<NodeId>) -> bool {
+    pub fn reaches(&self, nodes: &BTreeSet<NodeId>) -> bool {
         nodes.iter().all(|node| self.peers.contains_key(node))
     }
 }

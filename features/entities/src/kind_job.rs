@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use outpost_keyed::{Change, Job, Page, Rows, Start, Turn, Unreadable, View, rows_of_job};
+use outpost_keyed::{Change, Job, Page, Rows, Start, Turn, Unreadable, View};
 
 use crate::code::Program;
 use crate::engine::{Engine, Mail, Moment, Order, Work};
-use crate::guard::Guard;
+use crate::guard::{self, Guard, OpenStep};
 use crate::rows::Summary;
 
 pub struct KindJob {
@@ -14,6 +14,7 @@ pub struct KindJob {
     /// `None`: this node only forwards its messages.
     program: Option<Arc<Program>>,
     guard_key: Vec<u8>,
+    step: Arc<OpenStep>,
     run: Option<Run>,
 }
 
@@ -39,8 +40,20 @@ impl KindJob {
         rows: &dyn Rows,
         start: Start,
     ) -> Result<Self, Unreadable> {
-        let guard_key = [&rows_of_job(name)[..], b"d"].concat();
-        Ok(Self { job: Job::open(name, rows, start)?, program, guard_key, run: None })
+        let job = Job::open(name, rows, start)?;
+        Ok(Self { job, program, guard_key: guard::key_of(name), step: Arc::default(), run: None })
+    }
+
+    pub fn open_step(&self) -> Arc<OpenStep> {
+        Arc::clone(&self.step)
+    }
+
+    /// The keys in this node's copy, if that copy has no other keeper.
+    pub fn sole_keys(&self, rows: &dyn Rows) -> Result<u64, Unreadable> {
+        if !self.job.is_sole_keeper() {
+            return Ok(0);
+        }
+        Ok(self.summary().map_or_else(|| Summary::read(&self.job.state(rows)), Ok)?.keys)
     }
 
     /// `None`: this node does not run the kind now.
@@ -90,7 +103,7 @@ impl KindJob {
         let term = self.job.working_term();
         if term != self.run.as_ref().map(|run| run.term) {
             let open = |term| {
-                let guard = Guard::open(rows.get(&self.guard_key)?.as_deref())?;
+                let guard = Guard::open(rows.get(&self.guard_key)?.as_deref(), self.open_step())?;
                 Ok(Run { term, engine: Engine::open(&self.job.state(rows))?, guard })
             };
             self.run = term.map(open).transpose()?;

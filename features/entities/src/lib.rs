@@ -25,7 +25,7 @@ pub use engine::{
     ASIDE_BYTES_MAX, ASIDE_MESSAGES_MAX, Engine, KEY_BYTES_MAX, MESSAGE_ATTEMPTS_MAX, Mail, Moment,
     Order, PARKED_BYTES_MAX, PARKED_MESSAGES_MAX, Tally, Turn, Work,
 };
-pub use guard::Guard;
+pub use guard::{Guard, OpenStep};
 pub use inspect::{AsideView, KeyView, ReminderView, Troubles, read_key, read_troubles};
 pub use kind_job::{KindJob, Round};
 pub use letter::{ASK_PROPERTY, Letter, OUTCOME_PROPERTY, Outcome, REPLY_LEVEL};

@@ -41,9 +41,12 @@ pub struct Offered {
     filter: String,
     #[n(2)]
     is_for_sites: bool,
+    /// The member has given the code up, and still has its copy of the state.
+    #[n(3)]
+    is_retired: bool,
 }
 
-/// The kinds of each member that has ever had one. An empty row is the evidence that the member has given its kinds up.
+/// The kinds of each member that has ever had one. A row without a kind is the evidence that the member does not keep it.
 #[derive(Debug, Default)]
 pub struct Offers(BTreeMap<String, BTreeMap<String, Offered>>);
 
@@ -63,6 +66,8 @@ pub struct Plan {
     pub holders: BTreeSet<NodeId>,
     /// The other members that have given the code up.
     pub former: BTreeSet<NodeId>,
+    /// Those of them that may still have a copy.
+    pub retired: BTreeSet<NodeId>,
 }
 
 impl Offers {
@@ -74,20 +79,31 @@ impl Offers {
         Self(rows.filter_map(read).collect())
     }
 
-    /// Removes the members that are gone. Returns those removals, and the change of this member's own row.
+    /// Removes the members that are gone. Returns those removals, and the change of this member's own row. `stored` has the kinds
+    /// of which this node has data.
     pub fn review<'a>(
         &mut self,
         (me, seat): (&str, Seat),
         programs: impl Iterator<Item = &'a Program>,
+        stored: &BTreeSet<String>,
         gone: &BTreeSet<NodeId>,
     ) -> Vec<(String, Option<Vec<u8>>)> {
         if matches!(seat, Seat::Lone | Seat::Leaf) {
             self.0.clear();
             return Vec::new();
         }
-        let shared = programs.filter(|it| seat == Seat::Pool && it.place != Place::EachNode);
-        let own: BTreeMap<_, _> = shared.map(|it| (it.name.clone(), Offered::of(it))).collect();
-        let is_news = self.0.remove(me).map_or(!own.is_empty(), |before| before != own);
+        let before = self.0.remove(me).unwrap_or_default();
+        let mut own = before.clone();
+        own.retain(|name, _| stored.contains(name));
+        own.values_mut().for_each(|kind| kind.is_retired = true);
+        for program in programs {
+            if seat == Seat::Pool && program.place != Place::EachNode {
+                own.insert(program.name.clone(), Offered::of(program));
+            } else {
+                own.remove(&program.name);
+            }
+        }
+        let is_news = own != before;
         let news = is_news.then(|| (format!("{KIND_ROWS}{me}"), Some(encode(&own))));
         let removed = self.0.extract_if(.., |name, _| gone.contains(&NodeId::from_name(name)));
         removed.map(|(name, _)| (format!("{KIND_ROWS}{name}"), None)).chain(news).collect()
@@ -101,7 +117,8 @@ impl Offers {
     ) -> BTreeMap<String, Plan> {
         let mut plans: BTreeMap<String, Plan> = BTreeMap::new();
         for (member, kinds) in &self.0 {
-            for (name, kind) in kinds.iter().filter(|it| seat == Seat::Pool || it.1.is_for_sites) {
+            let offered = kinds.iter().filter(|(_, kind)| !kind.is_retired);
+            for (name, kind) in offered.filter(|it| seat == Seat::Pool || it.1.is_for_sites) {
                 let plan = plans.entry(name.clone()).or_default();
                 plan.add(kind);
                 plan.is_shared = true;
@@ -122,8 +139,12 @@ impl Offers {
             plan.keeps = true;
         }
         for (name, plan) in &mut plans {
-            let former = self.0.iter().filter(|(_, kinds)| !kinds.contains_key(name));
-            plan.former = former.map(|(member, _)| NodeId::from_name(member)).collect();
+            for (member, kinds) in &self.0 {
+                let member = NodeId::from_name(member);
+                let is_retired = kinds.get(name).map(|kind| kind.is_retired);
+                plan.former.extend((is_retired != Some(false)).then_some(member));
+                plan.retired.extend((is_retired == Some(true)).then_some(member));
+            }
         }
         plans
     }
@@ -148,6 +169,7 @@ impl Offered {
             topic: program.pattern.text().to_owned(),
             filter: program.pattern.filter().to_owned(),
             is_for_sites: program.place == Place::Cluster,
+            is_retired: false,
         }
     }
 }

@@ -123,6 +123,41 @@ async fn a_site_decides_alone_unless_the_kind_is_placed_in_the_cluster() {
     }
 }
 
+#[e2e]
+async fn the_state_at_a_member_that_was_rolled_back_is_neither_replaced_nor_left_behind() {
+    let site = Site::new();
+    let [a, b, _] = configs(&site);
+    let with_kind = async |config| {
+        Node::builder().file(file_of(config)).entities(COUNTER).start().await.unwrap()
+    };
+    let plain = start(b.clone()).await;
+    let canary = with_kind(&a).await;
+    until("b has the kind", async || kind_at(plain.http()).await["runner"] == "a").await;
+    let mut sums = BTreeMap::new();
+    add_at(&[plain.mqtt()], &mut sums).await;
+    assert_sums(&[plain.http()], &sums).await;
+    canary.stop().await;
+    let rolled_back = start(a.clone()).await;
+    plain.stop().await;
+    let second = with_kind(&b).await;
+    let at_b = second.http_address().unwrap();
+    add_at(&[second.mqtt_address().unwrap()], &mut sums).await;
+    has_problem(at_b, "the newest state may lie at a").await;
+
+    http::post(rolled_back.http(), "/api/v1/drain?leave=true", "").await;
+    until("the leave waits", async || {
+        let progress = http::get(rolled_back.http(), "/api/v1/drain").await.1;
+        progress["waits"].to_string().contains("7 keys of entities that no other member keeps")
+    })
+    .await;
+    http::ask(rolled_back.http(), "DELETE", "/api/v1/drain", "").await;
+    rolled_back.stop().await;
+    let first = with_kind(&a).await;
+    assert_sums(&[at_b], &sums).await;
+    first.stop().await;
+    second.stop().await;
+}
+
 /// Members a, b and c, which wait 2 s for an absent runner.
 fn configs(site: &Site) -> [Config; 3] {
     let mut configs = ["a", "b", "c"].map(|name| site.config(name, &[]));

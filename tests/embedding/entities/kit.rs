@@ -89,6 +89,55 @@ fn a_deleted_key_loses_its_reminders_and_starts_anew() {
     assert_eq!(kit.ask(COUNTER, "a", &Order::Add(1)), Ok(1));
 }
 
+#[test]
+fn an_untagged_enum_reads_an_address_and_a_whole_number_as_a_float() {
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(from = "Stored")]
+    struct Host {
+        address: Option<std::net::IpAddr>,
+        sum: f64,
+    }
+
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Stored {
+        Any { address: Option<std::net::IpAddr>, sum: f64 },
+    }
+
+    impl From<Stored> for Host {
+        fn from(Stored::Any { address, sum }: Stored) -> Self {
+            Self { address, sum }
+        }
+    }
+
+    impl Entity for Host {
+        type Message = String;
+        type Reply = f64;
+
+        fn handle(&mut self, address: String, _: &mut Step) -> Result<f64, BoxError> {
+            self.address = Some(address.parse()?);
+            self.sum += 0.5;
+            Ok(self.sum)
+        }
+    }
+
+    let host = Kind::<Host>::keyed("counter", "count/{key}");
+    let mut kit = TestKit::new().add(COUNTER);
+    kit.tell(COUNTER, "a", &Order::Add(7));
+    let mut kit = kit.add(host);
+    let sums = [(); 2].map(|()| kit.ask(host, "a", &"10.0.0.7".to_owned()));
+    assert_eq!(sums, [Ok(7.5), Ok(8.0)]);
+}
+
+#[test]
+fn a_state_that_could_not_be_read_again_is_not_stored() {
+    let mut kit = TestKit::new().add(LATER);
+    let deep = (0..110).fold(json!(1), |inner, _| json!([inner]));
+    let failure = format!("{:?}", kit.ask(LATER, "a", &deep));
+    assert!(failure.contains("it would be unreadable"), "{failure}");
+    assert_eq!(kit.ask(LATER, "a", &json!(1)), Ok(()));
+}
+
 const CLOCK: Kind<Clock> = Kind::singleton("clock", "period");
 
 #[derive(Debug, Default, Serialize, Deserialize)]

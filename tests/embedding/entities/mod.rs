@@ -41,6 +41,7 @@ pub enum Order {
     Panic,
     Reject,
     Abort,
+    Hang,
     Delete,
 }
 
@@ -62,6 +63,9 @@ impl Entity for Counter {
             Order::Panic => panic!("a planted panic"),
             Order::Reject => return Err(Reject::new("not today").into()),
             Order::Abort => std::process::abort(),
+            Order::Hang => loop {
+                std::thread::park();
+            },
             Order::Delete => step.delete(),
         }
         Ok(self.sum)

@@ -63,6 +63,20 @@ async fn a_message_that_ends_the_process_is_set_aside_and_the_others_count_once(
 }
 
 #[e2e]
+async fn a_message_whose_handler_hangs_is_set_aside_without_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let program = Program::start(&config(&folder.path().join("data"))).await;
+    for order in [Order::Add(1), Order::Hang, Order::Add(2)] {
+        let order = serde_json::to_string(&order).unwrap();
+        http::post(program.http, "/api/v1/publish?topic=count/a&qos=1", &order).await;
+    }
+    let is_aside = async || super::problems_at(program.http).await.contains("the step has hung");
+    crate::support::until_after(std::time::Duration::from_secs(40), "it is set aside", is_aside)
+        .await;
+    until("the sum", async || state_at(program.http, "a").await["sum"] == 3).await;
+}
+
+#[e2e]
 async fn a_reminder_outlasts_a_restart_and_an_output_reaches_a_shadow() {
     let folder = tempfile::tempdir().unwrap();
     let start = async || builder(folder.path()).entities(COUNTER).start().await.unwrap();

@@ -42,6 +42,7 @@ fn view(now_ms: u64) -> View {
         is_draining: false,
         members: [PEER].into(),
         holders: [PEER].into(),
+        retired: [].into(),
         gone: [].into(),
         is_joining: false,
         is_feed_short: false,

@@ -81,7 +81,15 @@ const SECTIONS: [(&str, &[&str]); 17] = [
     ),
     ("Bridges", &["features/bridge/", "actors/src/shard/bridge/", "node/src/features/bridge/"]),
     ("Rules and modules", &["features/rules/", "node/src/features/rules/"]),
-    ("Entities", &["core/keyed/", "features/entities/", "node/src/features/entities/"]),
+    (
+        "Entities",
+        &[
+            "core/keyed/",
+            "features/entities/",
+            "node/src/features/entities/",
+            "node/embed/src/entity/",
+        ],
+    ),
     ("Sinks", &["rules/sink", "node/src/features/sinks/"]),
     (
         "History",

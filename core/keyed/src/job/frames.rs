@@ -30,8 +30,8 @@ impl Job {
 
     pub(super) fn handle_body(&mut self, peer: NodeId, body: Body) {
         match body {
-            Body::Stand { stand, released, is_new } => {
-                self.handle_stand(peer, Peer { stand, released }, is_new);
+            Body::Stand { stand, released, is_new, lists_you } => {
+                self.handle_stand(peer, Peer { stand, released, lists_me: lists_you }, is_new);
             }
             Body::Pull(pull) => _ = self.pulls.insert(peer, (pull, false)),
             Body::Release(marks) => self.handle_release(&marks),
@@ -72,7 +72,8 @@ impl Job {
             *sent = Some(stand);
             let released = self.source.released().clone();
             let is_new = self.greeted.contains(peer);
-            self.frames.insert(0, (*peer, Body::Stand { stand, released, is_new }));
+            let lists_you = self.replica.header().is_some_and(|it| it.keepers.contains(&peer.0));
+            self.frames.insert(0, (*peer, Body::Stand { stand, released, is_new, lists_you }));
         }
         self.greeted.clear();
     }
@@ -125,6 +126,7 @@ impl Job {
             Err(Gap) => return self.end_session(),
         }
         if !self.replica.is_filling() {
+            self.newer_copies.clear();
             let step_ms = time_ms.wrapping_sub(self.time_ms).cast_signed();
             self.offset_ms = self.offset_ms.wrapping_add(step_ms);
             self.time_ms = time_ms;

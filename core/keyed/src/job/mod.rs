@@ -6,7 +6,7 @@
 mod frames;
 mod roles;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Add;
 
 use minicbor::{Decode, Encode};
@@ -85,6 +85,8 @@ pub struct Job {
     had_quorum_ms: u64,
     /// An epoch above that of each branch that has lost against this one.
     raised_epoch: u64,
+    /// The nodes whose copies have gone on without this one. They count also while they restart.
+    newer_copies: BTreeSet<NodeId>,
     runner: Option<Runner>,
     following: Option<Following>,
     /// For each link: the stand that was sent last.
@@ -149,6 +151,7 @@ impl Job {
             standing: Standing::Choosing,
             had_quorum_ms: start.now_ms,
             raised_epoch: 0,
+            newer_copies: BTreeSet::new(),
             runner: None,
             following: None,
             links: BTreeMap::new(),
@@ -182,6 +185,11 @@ impl Job {
         self.replica.state(rows, &self.prefix)
     }
 
+    /// Whether this node's copy lists no other keeper.
+    pub fn is_sole_keeper(&self) -> bool {
+        self.header().is_some_and(|header| header.keepers().eq([self.me]))
+    }
+
     /// Whether a linked node takes part in the job.
     pub fn has_peer(&self, peer: NodeId) -> bool {
         self.peers.contains_key(&peer)
@@ -206,7 +214,10 @@ impl Job {
             Standing::Runs if !self.runner.as_ref().is_some_and(is_changing) => return None,
             Standing::Follows(_) => return None,
             Standing::Runs | Standing::Awaits(_) | Standing::Choosing => LOOK_EVERY_MS,
-            Standing::Paused { .. } | Standing::Behind(_) | Standing::Stuck => 4 * LOOK_EVERY_MS,
+            Standing::Paused { .. }
+            | Standing::Behind(_)
+            | Standing::Outdated(_)
+            | Standing::Stuck => 4 * LOOK_EVERY_MS,
         };
         Some(now_ms + wait_ms)
     }
@@ -285,6 +296,7 @@ impl Job {
     }
 
     fn commit(&mut self, view: &View, changes: Vec<Change>) {
+        let has_all_sources = self.facts(view).reaches(&view.members);
         let Some(runner) = &mut self.runner else { return };
         let header = self.replica.found();
         let is_alone = header.keepers.len() == 1 && runner.followers.is_empty();
@@ -298,7 +310,7 @@ impl Job {
         // A lone keeper releases in the batch of the commit.
         runner.followers.review_rounds(self.me, self.replica.found(), view.now_ms);
         self.replica.trim(runner.followers.trimmed());
-        runner.review_catch_up(view.now_ms);
+        runner.review_catch_up(has_all_sources, view.now_ms);
         let waits_ms = runner.followers.waits_since_ms().map_or(0, |ms| view.now_ms - ms);
         let is_held = waits_ms > view.takeover_ms;
         let header = self.replica.found();

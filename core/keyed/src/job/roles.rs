@@ -18,9 +18,10 @@ const UNKNOWN_COPY: (u64, u64) = (u64::MAX, u64::MAX);
 
 impl Job {
     pub(super) fn take_role(&mut self, view: &View) {
+        let newer_copy = self.review_copies(view);
         let facts = self.facts(view);
         let lacks = facts.lacks(facts.header);
-        let is_keeper = facts.is_keeper();
+        let is_keeper = facts.is_keeper() && newer_copy.is_none();
         let pause = facts.pause();
         let is_behind = facts.is_behind(lacks);
         let has_waited = view.now_ms >= self.started_ms + view.takeover_ms;
@@ -30,7 +31,7 @@ impl Job {
         }
         // The work pauses at once. The role stays, so that a new link or a restart moves no job.
         let has_quorum = view.now_ms <= self.had_quorum_ms + view.takeover_ms / 2;
-        let may_run = view.keeps && has_state && has_quorum && !is_behind;
+        let may_run = view.keeps && has_state && has_quorum && !is_behind && newer_copy.is_none();
         let is_draining = self.review_drain(view);
         let (part, is_stuck) = self.choose(may_run, is_draining, view);
         match (part.role, self.runner.is_some()) {
@@ -48,11 +49,14 @@ impl Job {
             (_, Some(pause)) if !has_quorum || self.runner.is_some() => pause,
             (Role::Runs { .. }, _) => Standing::Runs,
             (Role::Awaits(id), _) if id != self.me.0 => Standing::Awaits(NodeId(id)),
+            _ if is_stuck && let Some(id) = newer_copy.filter(|_| view.keeps) => {
+                Standing::Outdated(id)
+            }
             _ if is_stuck && view.keeps && is_behind => Standing::Behind(lacks),
             _ if is_stuck => Standing::Stuck,
             _ => Standing::Choosing,
         };
-        let is_following = matches!(part.role, Role::Follows(_));
+        let is_following = view.keeps && matches!(part.role, Role::Follows(_));
         let copy = if is_following { Some(UNKNOWN_COPY) } else { self.copy_in_choice() };
         self.stand = Some(Stand {
             part: Part { copy, ..part },
@@ -62,6 +66,32 @@ impl Job {
             term: if is_following { 0 } else { self.replica.position().term },
             lacks: if self.runner.is_some() { 0 } else { lacks },
         });
+    }
+
+    /// Returns a node whose copy keeps this one from starting a run. A runner raises its epoch above such copies instead.
+    fn review_copies(&mut self, view: &View) -> Option<NodeId> {
+        let mut newer = std::mem::take(&mut self.newer_copies);
+        let facts = self.facts(view);
+        let lacks = facts.lacks(facts.header);
+        for (id, peer) in facts.peers {
+            match facts.is_outdated_by(peer, lacks) {
+                Some(true) => newer.insert(*id),
+                Some(false) => newer.remove(id),
+                None => continue,
+            };
+        }
+        newer.retain(|id| view.members.contains(id));
+        if self.runner.is_some() {
+            let copies = newer.iter().filter_map(|id| self.peers.get(id)?.stand.part.copy);
+            let epochs = copies.map(|(epoch, _)| epoch.saturating_add(1));
+            self.raised_epoch = epochs.fold(self.raised_epoch, u64::max);
+            return None;
+        }
+        let copy_at =
+            |id: &NodeId| self.peers.get(id).map_or(Some(UNKNOWN_COPY), |it| it.stand.part.copy);
+        let found = newer.iter().copied().max_by_key(copy_at).or_else(|| facts.absent_retired());
+        self.newer_copies = newer;
+        found
     }
 
     /// Returns this node's part, and whether no reachable node may run the job.

@@ -113,9 +113,10 @@ impl Runner {
         self.catching_up_until_ms.is_some()
     }
 
-    pub fn review_catch_up(&mut self, now_ms: u64) {
+    pub fn review_catch_up(&mut self, has_all_sources: bool, now_ms: u64) {
         let is_dry = |inbox: &Inbox| inbox.is_all && inbox.entries.is_empty();
-        let is_done = !self.inboxes.is_empty() && self.inboxes.values().all(is_dry);
+        let is_done =
+            has_all_sources && !self.inboxes.is_empty() && self.inboxes.values().all(is_dry);
         self.catching_up_until_ms.take_if(|until_ms| is_done || *until_ms <= now_ms);
     }
 

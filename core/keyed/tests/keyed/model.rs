@@ -26,6 +26,8 @@ pub struct Node {
     pub disk: Disk,
     pub job: Option<Job>,
     pub keeps: bool,
+    /// The node has had the code.
+    pub is_retired: bool,
     pub side: u8,
     pub is_draining: bool,
     pub is_forgotten: bool,
@@ -113,6 +115,15 @@ impl Cluster {
         self.nodes[node].job = None;
         self.nodes[node].is_draining = false;
         self.review_links();
+    }
+
+    /// Starts the node again, with or without the code.
+    pub fn deploy(&mut self, node: usize, keeps: bool) {
+        self.kill(node);
+        let own = &mut self.nodes[node];
+        own.is_retired = !keeps && (own.keeps || own.is_retired);
+        own.keeps = keeps;
+        self.start(node);
     }
 
     pub fn cut(&mut self, node: usize) {
@@ -280,7 +291,8 @@ impl Cluster {
             is_draining: own.is_draining,
             members: others(&|it| !it.is_forgotten),
             holders: others(&|it| it.keeps && !it.is_forgotten),
-            gone: others(&|it| it.is_forgotten),
+            retired: others(&|it| it.is_retired && !it.is_forgotten),
+            gone: others(&|it| it.is_forgotten || it.is_retired),
             is_alone: false,
             is_joining: false,
             is_feed_short: own.is_feed_short,

@@ -45,7 +45,7 @@ impl Turn<'_> {
             let due = all.min().filter(|(due_ms, _)| *due_ms <= upto_ms.min(self.moment.now_ms));
             let Some(name) = due.map(|(_, name)| name.clone()) else { return };
             let key = loaded.key;
-            match self.admit(|| xxh3_64_with_seed(name.as_bytes(), xxh3_64(key.as_bytes()))) {
+            match self.admit(xxh3_64_with_seed(name.as_bytes(), xxh3_64(key.as_bytes()))) {
                 Verdict::Wait => return,
                 Verdict::Run => self.fire(loaded, &name),
                 Verdict::Deadly => {

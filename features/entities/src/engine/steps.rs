@@ -10,7 +10,8 @@ use crate::guard::Verdict;
 use crate::letter::{Letter, Outcome};
 use crate::rows::{Held, Reminder};
 
-pub(super) const DEADLY: &str = "the process has ended during this step, several times";
+pub(super) const DEADLY: &str =
+    "the process has ended during this step several times, or the step has hung";
 
 /// Characters of a cause. A handler's error may quote a whole payload.
 const CAUSE_CHARS: usize = 1_000;
@@ -33,7 +34,7 @@ impl Turn<'_> {
         let mut loaded = self.load(&key)?;
         // In a backlog, a reminder keeps its place among the messages of its key.
         self.fire_reminders(&mut loaded, accepted_ms);
-        let verdict = self.admit(|| digest(&held.letter));
+        let verdict = self.admit(digest(&held.letter));
         if verdict != Verdict::Wait && !self.is_double(&held.letter, mail.source)? {
             if let Some(parked) = &loaded.row.parked {
                 let why = format!("the key is parked: {}", parked.retry.cause);
@@ -63,7 +64,7 @@ impl Turn<'_> {
         }
     }
 
-    pub(super) fn admit(&mut self, digest: impl FnOnce() -> u64) -> Verdict {
+    pub(super) fn admit(&mut self, digest: u64) -> Verdict {
         let verdict = if self.is_ended { Verdict::Wait } else { self.guard.admit(digest) };
         self.is_ended = verdict == Verdict::Wait;
         verdict
@@ -110,7 +111,8 @@ impl Turn<'_> {
         call: Call<'_>,
     ) -> Result<Option<Bytes>, Failure> {
         let state = loaded.row.state.as_ref().map(|state| &state[..]);
-        let done = self.program.code.run(state, call).and_then(|done| self.apply(loaded, done));
+        let done = self.guard.watch(|| self.program.code.run(state, call));
+        let done = done.and_then(|done| self.apply(loaded, done));
         self.work.tally.steps += 1;
         self.work.tally.failed += u64::from(done.is_err());
         done.map_err(shortened)

@@ -102,7 +102,7 @@ impl Turn<'_> {
             if !self.has_room(TURN_BYTES / 2) {
                 break;
             }
-            let verdict = self.admit(|| digest(&held.letter));
+            let verdict = self.admit(digest(&held.letter));
             if verdict == Verdict::Wait {
                 break;
             }

@@ -9,7 +9,8 @@ use proptest::prelude::*;
 use crate::node::{Script, program};
 
 #[derive(Default)]
-struct Registry(BTreeMap<String, Vec<u8>>);
+/// The rows, and the kinds of which each node has data.
+struct Registry(BTreeMap<String, Vec<u8>>, BTreeSet<String>);
 
 impl Registry {
     /// A node reviews the rows, with or without the kind.
@@ -17,7 +18,7 @@ impl Registry {
         let own = own.map(|place| program("kind", place, &Script::default()));
         let gone: BTreeSet<_> = gone.iter().map(|name| NodeId::from_name(name)).collect();
         let mut offers = Offers::read(self.0.iter().map(|(key, row)| (&**key, &**row)));
-        for (key, row) in offers.review(me, own.iter(), &gone) {
+        for (key, row) in offers.review(me, own.iter(), &self.1, &gone) {
             match row {
                 Some(row) => self.0.insert(key, row),
                 None => self.0.remove(&key),
@@ -65,6 +66,18 @@ fn a_member_that_gives_the_code_up_says_so_and_a_forgotten_one_loses_its_row() {
     assert_eq!([plan.holders, plan.former], ["a", "b"].map(|it| [NodeId::from_name(it)].into()));
     assert_eq!(registry.plan(("c", Seat::Pool), None, &["a"]), None);
     assert!(registry.0.keys().eq(["kinds/b"]));
+}
+
+#[test]
+fn a_member_without_the_code_counts_as_retired_until_its_data_is_deleted() {
+    let mut registry = Registry::default();
+    registry.plan(("a", Seat::Pool), Some(Place::Pool), &[]);
+    for (stored, retired) in [(vec!["kind".to_owned()], 1), (vec![], 0)] {
+        registry.1 = stored.into_iter().collect();
+        registry.plan(("a", Seat::Pool), None, &[]);
+        let plan = registry.plan(("b", Seat::Pool), Some(Place::Pool), &[]).unwrap();
+        assert_eq!((plan.holders.len(), plan.former.len(), plan.retired.len()), (0, 1, retired));
+    }
 }
 
 proptest! {

@@ -106,6 +106,10 @@ impl<A: Actor> Running<A> {
         let handler = async { actor.handle_timer(&timer, context).await };
         let handled = call(&context.entry, "handle_timer", handler).await;
         let again = handled.as_ref().err().filter(|why| !why.is::<Reject>()).map(causes);
+        if again.is_some() {
+            // The timer has a pause of its own, so other timers and messages need not wait.
+            context.actors.forgive(&context.entry.name);
+        }
         context.entry.timers.lock().end(&timer, again, Instant::now());
         handled.map_err(|why| format!("timer {timer:?}: {}", causes(&why)))
     }

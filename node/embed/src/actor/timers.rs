@@ -86,7 +86,8 @@ impl Timers {
 }
 
 impl Timer {
+    /// The pause of a failure holds for the beats too, because the actor restarts without one.
     fn next(&self) -> Option<Instant> {
-        self.due.into_iter().chain(self.failure.as_ref().map(|it| it.again)).min()
+        self.failure.as_ref().map(|it| it.again).or(self.due)
     }
 }

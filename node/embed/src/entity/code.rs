@@ -11,6 +11,9 @@ use crate::actor::causes;
 use crate::message::to_json;
 use crate::{BoxError, FromMessage, Reject};
 
+/// Levels of maps and lists in the state of an entity. A step that leaves a deeper state fails (`outpost_entities_failed_total`).
+const STATE_DEPTH_MAX: usize = 100;
+
 pub(super) struct CodeOf<E>(pub PhantomData<fn() -> E>);
 
 impl<E: Entity> Code for CodeOf<E> {
@@ -21,15 +24,29 @@ impl<E: Entity> Code for CodeOf<E> {
     }
 }
 
-/// A state is CBOR with the names of its fields, so a later program may add and remove some.
+/// A state is `MessagePack` with the names of its fields, so a later program may add and remove some. Values such as addresses
+/// have their readable form, because an untagged enum reads no other.
 pub(super) fn read_state<E: Entity>(state: &[u8]) -> Result<E, Failure> {
-    ciborium::from_reader(state).map_err(|why| {
-        let why = match why {
-            ciborium::de::Error::Semantic(_, text) => text,
-            other => other.to_string(),
-        };
+    decode(state).map_err(|why| {
         Failure::Unreadable(format!("the stored state is no {}: {why}", std::any::type_name::<E>()))
     })
+}
+
+fn decode<E: Entity>(state: &[u8]) -> Result<E, rmp_serde::decode::Error> {
+    let mut reader = rmp_serde::Deserializer::from_read_ref(state).with_human_readable();
+    reader.set_max_depth(STATE_DEPTH_MAX + 1);
+    E::deserialize(&mut reader)
+}
+
+/// A state that the program cannot read back would park its key for ever.
+fn write_state<E: Entity>(entity: &E, room: usize) -> Result<Vec<u8>, Failure> {
+    let mut written = Vec::with_capacity(room);
+    let mut writer =
+        rmp_serde::Serializer::new(&mut written).with_struct_map().with_human_readable();
+    let failed = |why: String| Failure::Failed(format!("cannot write the state: {why}"));
+    entity.serialize(&mut writer).map_err(|why| failed(why.to_string()))?;
+    decode::<E>(&written).map_err(|why| failed(format!("it would be unreadable: {why}")))?;
+    Ok(written)
 }
 
 fn run<E: Entity>(state: Option<&[u8]>, call: Call<'_>) -> Result<Done, Failure> {
@@ -49,9 +66,7 @@ fn run<E: Entity>(state: Option<&[u8]>, call: Call<'_>) -> Result<Done, Failure>
     } else if let Some(name) = call.reminder {
         entity.remind(name, &mut step).map_err(failure)?;
     }
-    let mut written = Vec::with_capacity(state.map_or(64, |state| state.len() + 16));
-    ciborium::into_writer(&entity, &mut written)
-        .map_err(|why| Failure::Failed(format!("cannot write the state: {why}")))?;
+    let written = write_state(&entity, state.map_or(64, |state| state.len() + 16))?;
     Ok(Done { state: written, reply, effects: step.effects })
 }
 

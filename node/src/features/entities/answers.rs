@@ -198,11 +198,23 @@ fn entity(view: KeyView, node: &str) -> Entity {
     }
 }
 
-/// A state that JSON cannot show, such as a map whose keys are pairs, becomes a text.
-fn to_json(state: &[u8]) -> Value {
-    match ciborium::from_reader::<ciborium::Value, _>(state) {
-        Ok(value) => serde_json::to_value(&value).unwrap_or_else(|_| format!("{value:?}").into()),
-        Err(_) => hex::encode(state).into(),
+fn to_json(mut state: &[u8]) -> Value {
+    let whole = state;
+    rmpv::decode::read_value(&mut state).map_or_else(|_| hex::encode(whole).into(), shown)
+}
+
+/// A value that JSON lacks becomes a text, such as NaN, bytes, or a pair as the key of a map.
+fn shown(value: rmpv::Value) -> Value {
+    let name = |key: rmpv::Value| key.as_str().map_or_else(|| key.to_string(), str::to_owned);
+    match value {
+        rmpv::Value::Nil => Value::Null,
+        rmpv::Value::String(_) => name(value).into(),
+        rmpv::Value::Binary(bytes) => hex::encode(bytes).into(),
+        rmpv::Value::Array(all) => all.into_iter().map(shown).collect(),
+        rmpv::Value::Map(all) => all.into_iter().map(|(key, it)| (name(key), shown(it))).collect(),
+        rmpv::Value::F32(float) if float.is_finite() => float.into(),
+        rmpv::Value::F64(float) if float.is_finite() => float.into(),
+        other => other.to_string().parse().unwrap_or_else(|_| other.to_string().into()),
     }
 }
 

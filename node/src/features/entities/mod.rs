@@ -7,6 +7,7 @@
 //! ```
 
 mod answers;
+mod hangs;
 mod links;
 mod outputs;
 mod plans;
@@ -15,6 +16,7 @@ mod rounds;
 mod routes;
 mod slot;
 mod store_rows;
+mod task;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,6 +69,8 @@ struct Shared {
     links: links::Links,
     /// The plans have to be made again.
     review: Notify,
+    /// An operator has deleted a kind, so this member's row changes.
+    erased: Notify,
     /// The receivers of outputs have started, such as drivers and bridges.
     is_ready: AtomicBool,
     is_stopping: AtomicBool,
@@ -87,6 +91,7 @@ impl EntityFeature {
             slots: Mutex::default(),
             links: links::Links::default(),
             review: Notify::new(),
+            erased: Notify::new(),
             is_ready: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             live: node.live.clone(),
@@ -176,6 +181,7 @@ impl Feature for EntityFeature {
         set("entities.takeovers_total", |it| it.counts.takeovers);
         set("entities.copies_total", |it| it.counts.copies);
         set("entities.early_releases_total", |it| it.counts.early_releases);
+        meter.set("entities.local_keys", all.iter().map(|(_, it)| it.local_keys).sum::<u64>());
         meter.set("entities.sole_keys", all.iter().map(|(_, it)| it.sole_keys).sum::<u64>());
         Box::pin(std::future::ready(()))
     }

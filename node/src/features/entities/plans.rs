@@ -54,6 +54,7 @@ impl Shared {
                 Some(erased) = tasks.next() => {
                     self.slots.lock().remove(&erased);
                     running.remove(&erased);
+                    self.erased.notify_one();
                 }
                 Ok(()) = rows.changed() => {}
                 () = self.review.notified() => {}
@@ -78,8 +79,8 @@ impl Shared {
             shared.iter().for_each(|slot| slot.signal.notify_one());
             tokio::select! {
                 Ok(()) = rows.changed() => {}
+                () = self.erased.notified() => {}
                 () = beat::sleep(beat::BEAT), if !shared.is_empty() => {}
-                else => std::future::pending().await,
             }
         }
     }
@@ -87,15 +88,18 @@ impl Shared {
     /// Returns the changes that the registry needs.
     async fn review_plans(&self) -> Changes {
         let ask = |shard: &mut Shard, _| (shard.forgotten_nodes(), shard.feeds(FEEDS));
-        let (gone, feeds) = self.data_thread.with(ask).await.unwrap_or_default();
+        let answer = self.data_thread.with(ask).await;
+        let is_known = answer.is_ok();
+        let (gone, feeds) = answer.unwrap_or_default();
+        let stored: BTreeSet<_> =
+            feeds.iter().map(|it| it.name[FEEDS.len()..].to_owned()).collect();
         let seat = self.seat();
         let programs = || self.programs.values().map(|program| &**program);
         let mut offers = self.registry.read(|table| Offers::read(table.scan(KIND_ROWS, None)));
-        let changes = offers.review((&self.name, seat), programs(), &gone);
+        let changes = offers.review((&self.name, seat), programs(), &stored, &gone);
         let mut plans = offers.plans(seat, programs());
         let mut slots = self.slots.lock();
-        let of_feeds = feeds.iter().map(|feed| feed.name[FEEDS.len()..].to_owned());
-        for kind in of_feeds.chain(slots.keys().cloned()) {
+        for kind in stored.into_iter().chain(slots.keys().cloned()) {
             plans.entry(kind).or_default();
         }
         for (kind, plan) in plans {
@@ -106,7 +110,7 @@ impl Shared {
                 }
             }
         }
-        changes
+        if is_known { changes } else { Vec::new() }
     }
 }
 

@@ -43,7 +43,7 @@ impl Shared {
         }
         if status.busy_since_ms.is_some_and(is_slow) {
             let cause = "has not returned for 30 s, so all keys of the kind wait";
-            let remedy = "a handler must not block or loop; restart the program";
+            let remedy = "a handler must not block or loop; if the kind does not go on within a minute, restart the program";
             found.push(problem(Level::Error, SUBJECT, format!("handler of {kind}"), cause, remedy));
         } else if let Some(summary) = status.summary {
             found.extend(failures(slot, summary).await);
@@ -117,6 +117,17 @@ impl Shared {
                     ),
                     ABSENT,
                 )
+            }
+            (.., Standing::Outdated(id)) => {
+                let name = self.name_of(id).await;
+                return Some((
+                    format!(
+                        "is paused, because the newest state may lie at {name}, which does not run the kind; its messages wait"
+                    ),
+                    format!(
+                        "start a program with this kind at {name}, or forget {name} if it is gone"
+                    ),
+                ));
             }
             (.., Standing::Stuck) => ("no reachable member may run this kind".to_owned(), ABSENT),
         };

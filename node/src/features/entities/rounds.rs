@@ -9,24 +9,19 @@ use std::time::Duration;
 use outpost_actors::ports::FEED_CLIENTS;
 use outpost_actors::shard::{DrainPhase, FeedEntry, FeedError, FeedSpec, NodesView, Shard};
 use outpost_bridge::age;
-use outpost_entities::{KindJob, Letter, Plan, Round, Seat};
-use outpost_keyed::{
-    Accepted, Counts, PAGE_BYTES, Page, Standing, Start, View, encode, rows_of_job,
-};
-use outpost_model::{NodeId, Now, TopicFilter};
+use outpost_entities::{KindJob, Letter, Plan, Round};
+use outpost_keyed::{Accepted, Change, Counts, PAGE_BYTES, Page, Standing, View, encode};
+use outpost_model::NodeId;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::slot::{Event, Reading, Slot, read_frame};
 use super::store_rows::StoreRows;
-use super::{Shared, outputs};
+use super::{Shared, hangs, outputs};
 use crate::config::Durability;
 use crate::system::blocking::spawn_blocking;
 use crate::system::clock;
-use crate::system::random::random_u64;
-
-const REOPEN_AFTER: Duration = Duration::from_millis(500);
 
 /// Entries of one page.
 const PAGE_ENTRIES: usize = 1_024;
@@ -34,10 +29,10 @@ const PAGE_ENTRIES: usize = 1_024;
 /// The interval at which a full receiver is looked at.
 const CONGESTION_LOOK_MS: u64 = 100;
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The task of a kind, between the opening of its job and a failure.
-struct Rounds<'a> {
+pub(super) struct Rounds<'a> {
     shared: &'a Shared,
     slot: &'a Slot,
     /// The plan with which the feed is open.
@@ -61,63 +56,10 @@ struct Facts {
     congestion: Option<String>,
 }
 
-impl Shared {
-    /// Returns the name of the kind when an operator has deleted it. After a failure, the job is ahead of the disk and starts from there.
-    pub(super) async fn run_kind(&self, slot: Arc<Slot>) -> String {
-        loop {
-            let Err(why) = self.open_and_run(&slot).await else { return slot.kind.clone() };
-            self.links.say_stopped(&slot.kind);
-            slot.take_events();
-            slot.status.send_modify(|status| {
-                status.failure = Some(why.to_string());
-                status.standing = Standing::Choosing;
-                status.summary = None;
-            });
-            sleep(REOPEN_AFTER).await;
-        }
-    }
-
-    /// The first job waits for no write, which a worn card may never take. A later one must see the commits of the one before.
-    pub(super) async fn open_job(
-        &self,
-        slot: &Slot,
-        is_later: bool,
-    ) -> Result<(KindJob, Arc<Plan>), Failure> {
-        let plan = slot.plan();
-        let (feed, spec) = (Arc::clone(&slot.feed), self.feed_spec(&plan));
-        let open = move |shard: &mut Shard, now: Now| {
-            spec.into_iter().for_each(|spec| shard.open_feed(&feed, &spec, now));
-            let own = shard.feeds(&feed).into_iter().find(|it| it.name == feed);
-            Start {
-                me: shard.node(),
-                next_seq: own.map_or(0, |it| it.next_seq),
-                date_ms: shard.time(now).date.unix_ms(),
-                now_ms: now.mono_ms,
-                seed: random_u64(),
-            }
-        };
-        let start = if is_later {
-            self.data_thread.with_durable(open).await
-        } else {
-            self.data_thread.with(open).await
-        }?;
-        let (name, program) = (slot.job_name(), self.programs.get(&slot.kind).cloned());
-        let rows = StoreRows(self.store.clone());
-        let job = blocking(move || {
-            is_later.then(|| rows.sync()).transpose()?;
-            KindJob::open(&name, program, &rows, start)
-        });
-        Ok((job.await?, plan))
-    }
-
-    async fn open_and_run(&self, slot: &Slot) -> Result<(), Failure> {
-        let opened = slot.opened.lock().take();
-        let (mut job, plan) = match opened {
-            Some(opened) => opened,
-            None => self.open_job(slot, true).await?,
-        };
-        let mut rounds = Rounds {
-            shared: self,
+impl<'a> Rounds<'a> {
+    pub(super) fn new(shared: &'a Shared, slot: &'a Slot, plan: Arc<Plan>) -> Self {
+        Self {
+            shared,
             slot,
             plan,
             orders: BTreeMap::new(),
@@ -126,54 +68,28 @@ impl Shared {
             silent_since_ms: BTreeMap::new(),
             counts_before: slot.status.borrow().counts,
             erase: None,
-        };
-        rounds.begin_links(&mut job, rounds.plan.is_shared);
-        while rounds.erase.is_none() {
+        }
+    }
+
+    /// Ends when an operator deletes the kind, and returns the way to tell that operator.
+    pub(super) async fn run(mut self, mut job: KindJob) -> Result<oneshot::Sender<()>, Failure> {
+        self.begin_links(&mut job, self.plan.is_shared);
+        loop {
             let wait_ms;
-            (job, wait_ms) = rounds.round(job).await?;
-            if wait_ms != Some(0) && rounds.erase.is_none() {
+            (job, wait_ms) = self.round(job).await?;
+            if let Some(done) = self.erase.take() {
+                return Ok(done);
+            }
+            if wait_ms != Some(0) {
                 let wait = sleep(Duration::from_millis(wait_ms.unwrap_or(0).min(86_400_000)));
                 tokio::select! {
-                    () = slot.signal.notified() => {}
+                    () = self.slot.signal.notified() => {}
                     () = wait, if wait_ms.is_some() => {}
                 }
             }
         }
-        self.erase(slot).await?;
-        _ = rounds.erase.map(|done| done.send(()));
-        Ok(())
     }
 
-    /// `None`: the feed of a kind without a program stays as it is.
-    fn feed_spec(&self, plan: &Plan) -> Option<FeedSpec> {
-        let filters = plan.filters.iter().filter_map(|text| TopicFilter::new(text.clone()).ok());
-        // The entities of a leaf also get the messages that come down from the cloud.
-        let cluster = self.seat() == Seat::Leaf;
-        let spec = FeedSpec { filters: filters.collect(), cluster, ..FeedSpec::default() };
-        (!plan.is_orphan()).then_some(spec)
-    }
-
-    /// The feed goes last, so that the kind is still listed after a crash in between.
-    async fn erase(&self, slot: &Slot) -> Result<(), Failure> {
-        let prefix = rows_of_job(&slot.job_name());
-        let mut from = prefix.clone();
-        loop {
-            let (rows, prefix) = (StoreRows(self.store.clone()), prefix.clone());
-            let keys =
-                blocking(move || rows.sync().and_then(|()| rows.keys(&prefix, &from))).await?;
-            let Some(last) = keys.last() else { break };
-            from = [last, &[0][..]].concat();
-            let delete = move |shard: &mut Shard, _| {
-                keys.into_iter().for_each(|key| shard.write_reader_row(key.into(), None));
-            };
-            self.data_thread.with_durable(delete).await?;
-        }
-        let feed = Arc::clone(&slot.feed);
-        Ok(self.data_thread.with_durable(move |shard, now| shard.close_feed(&feed, now)).await?)
-    }
-}
-
-impl Rounds<'_> {
     /// Returns the milliseconds until the next round.
     async fn round(&mut self, mut job: KindJob) -> Result<(KindJob, Option<u64>), Failure> {
         let spec = self.follow_plan(&mut job);
@@ -190,22 +106,29 @@ impl Rounds<'_> {
         let needs_sync = self.shared.live.borrow().listen.mqtt.durability != Durability::Disk;
         let standing_before = job.job.standing();
         self.slot.status.send_modify(|status| status.busy_since_ms = Some(view.now_ms));
-        let turn = blocking(move || {
+        let step = job.open_step();
+        let thread = Arc::clone(&self.slot.threads);
+        let turn = Box::pin(blocking(move || {
             needs_sync.then(|| rows.sync()).transpose()?;
             let page = after.zip(entries).map(|(after, read)| page(after, read, stamp_ms));
             let round = job.turn(&view, page, &rows, may_work)?;
             readings.into_iter().for_each(|read| read(&job, &rows));
-            Ok::<_, Failure>((job, round))
-        });
-        let turned = turn.await;
+            let sole_keys = job.sole_keys(&rows)?;
+            drop(thread);
+            Ok::<_, Failure>((job, round, sole_keys))
+        }));
+        let turned = hangs::until_hang(turn, &step, self.slot).await;
         self.slot.status.send_modify(|status| status.busy_since_ms = None);
-        let (mut job, round) = turned?;
+        let (mut job, round, sole_keys) = match turned {
+            Ok(turned) => turned?,
+            Err(row) => return Err(self.give_up_step(row).await),
+        };
         let is_idle = round.turn.is_empty() && round.work.outputs.is_empty();
         let is_idle = is_idle && job.job.poll_read() == after;
         self.commit(&mut job, round).await?;
         let is_at_rest = is_stopping && (!self.plan.is_shared || is_idle && job.job.is_at_rest());
         self.log_runner(standing_before, &job, &nodes);
-        self.publish_status(&job, congestion, is_at_rest);
+        self.publish_status(&job, congestion, sole_keys, is_at_rest);
         let now_ms = clock::now().mono_ms;
         let due_ms = match (is_idle, may_work) {
             (false, _) => Some(now_ms),
@@ -213,6 +136,16 @@ impl Rounds<'_> {
             (true, false) => Some(now_ms + CONGESTION_LOOK_MS),
         };
         Ok((job, due_ms.map(|due_ms| due_ms.saturating_sub(now_ms))))
+    }
+
+    async fn give_up_step(&self, row: Change) -> Failure {
+        let kind = &self.slot.kind;
+        warn!(
+            "a handler of {kind} hangs; its step is set aside, and its thread is lost (HUNG_THREADS_MAX)"
+        );
+        let write = |shard: &mut Shard, _| shard.write_reader_row(row.key, row.value);
+        let written = self.shared.data_thread.with_durable(write).await;
+        written.map_or_else(Into::into, |()| "a handler hangs".into())
     }
 
     /// Returns the new settings of the feed.
@@ -307,6 +240,7 @@ impl Rounds<'_> {
             is_joining: has_seeds && members.is_empty(),
             members,
             holders: plan.holders.clone(),
+            retired: plan.retired.clone(),
             gone: plan.former.iter().chain(&nodes.forgotten).copied().collect(),
             ..alone
         }
@@ -354,21 +288,27 @@ impl Rounds<'_> {
         runner.into_iter().for_each(|name| info!("the entities {} run on {name}", self.slot.kind));
     }
 
-    fn publish_status(&mut self, kind: &KindJob, congestion: Option<String>, is_at_rest: bool) {
+    fn publish_status(
+        &mut self,
+        kind: &KindJob,
+        congestion: Option<String>,
+        sole_keys: u64,
+        is_at_rest: bool,
+    ) {
         let (job, now_ms) = (&kind.job, clock::now().mono_ms);
         let mut silent = self.shared.links.peers();
         silent.retain(|peer| self.plan.is_shared && !job.has_peer(*peer));
         let since = |peer| (peer, self.silent_since_ms.get(&peer).copied().unwrap_or(now_ms));
         self.silent_since_ms = silent.into_iter().map(since).collect();
-        let is_sole =
-            self.plan.is_shared && job.header().is_some_and(|it| it.keepers().count() == 1);
+        let is_local = self.plan.keeps && !self.plan.is_shared;
         let loss = job.header().and_then(|header| header.loss);
         self.slot.status.send_modify(|status| {
             status.standing = job.standing();
             let has_runner = matches!(status.standing, Standing::Runs | Standing::Follows(_));
             status.idle_since_ms = status.idle_since_ms.or(Some(now_ms)).filter(|_| !has_runner);
             status.summary = kind.summary();
-            status.sole_keys = status.summary.filter(|_| is_sole).map_or(0, |it| it.keys);
+            status.sole_keys = if is_local { 0 } else { sole_keys };
+            status.local_keys = if is_local { sole_keys } else { 0 };
             status.loss = loss.map(|(count, at_ms)| (count, job.time_ms().saturating_sub(at_ms)));
             status.silent = self.silent_since_ms.clone().into_iter().collect();
             status.congestion = congestion;
@@ -388,7 +328,7 @@ fn page(after: u64, (entries, is_all): (Vec<FeedEntry>, bool), stamp_ms: u64) ->
     Page { after, entries: entries.into_iter().map(accepted).collect(), is_all }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match spawn_blocking(work).await {
         Ok(done) => done,
         Err(why) if why.is_panic() => resume_unwind(why.into_panic()),

@@ -102,7 +102,10 @@ impl Shared {
             _ if status.congestion.is_some() || status.failure.is_some() => "paused",
             Standing::Runs | Standing::Follows(_) => "running",
             Standing::Awaits(_) | Standing::Choosing => "waiting",
-            Standing::Paused { .. } | Standing::Behind(_) | Standing::Stuck => "paused",
+            Standing::Paused { .. }
+            | Standing::Behind(_)
+            | Standing::Outdated(_)
+            | Standing::Stuck => "paused",
         };
         let figures = tokio::time::timeout(FIGURES_WAIT, self.ask(&slot.kind, Question::Figures));
         KindStatus {

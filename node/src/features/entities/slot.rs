@@ -21,6 +21,8 @@ pub(super) struct Slot {
     pub status: watch::Sender<Status>,
     /// A job that was opened before its task has started, and the plan then.
     pub opened: Mutex<Option<(KindJob, Arc<Plan>)>>,
+    /// Each thread that takes a turn has a clone.
+    pub threads: Arc<()>,
     /// Each peer waits for an answer before it sends more, so the frames are few.
     events: Mutex<Vec<Event>>,
 }
@@ -48,8 +50,10 @@ pub(super) struct Status {
     pub busy_since_ms: Option<u64>,
     /// Only the runner has it.
     pub summary: Option<Summary>,
-    /// The keys of a shared kind that this node runs without another keeper.
+    /// The keys of a shared or removed kind whose last keeper is this node.
     pub sole_keys: u64,
+    /// The keys of a kind that this node runs for itself.
+    pub local_keys: u64,
     /// The messages that the state lacks, and the milliseconds since it went on without them.
     pub loss: Option<(u64, u64)>,
     /// The linked members that do not take part, each with the monotonic time since then.
@@ -77,6 +81,7 @@ impl Slot {
             plan: Mutex::new(Arc::new(plan)),
             status: watch::Sender::default(),
             opened: Mutex::default(),
+            threads: Arc::default(),
             events: Mutex::default(),
         }
     }

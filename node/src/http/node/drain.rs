@@ -23,7 +23,8 @@ const GRACE_S: u32 = 10;
 const STEP: Duration = Duration::from_millis(100);
 
 /// The figures of data that no leave moves: path, kind, and the words after the count.
-const LEFT_BEHIND: [(&str, &str, &str, &str); 4] = [
+const LEFT_BEHIND: [(&str, &str, &str, &str); 5] = [
+    ("/entities/local_keys", "entities", "key", "of entities that this node has for itself"),
     ("/rules/aside", "rules", "message", "that rules have failed on"),
     ("/rules/state_bytes", "rules", "byte", "of the state of rules, such as open windows"),
     ("/firmware/stored_bytes", "firmware", "byte", "of firmware, which other nodes may lack"),
@@ -144,9 +145,8 @@ impl NodeBackend {
             let unreadable = count(&figures, "/copy/unreadable");
             let rest = "of another member with an unknown number of messages";
             progress.holds.extend(Wait::counted("copies", unreadable, "disk", rest).into_api());
-            let sole = count(&figures, "/entities/sole_keys");
-            let rest = "of entities that no other member keeps";
-            progress.holds.extend(Wait::counted("entities", sole, "key", rest).into_api());
+            progress.holds.retain(|hold| hold.kind != "entities");
+            progress.holds.extend(sole_entities(&figures).into_api());
             progress.left_behind = Some(left_behind(&figures).into_api());
         }
         progress
@@ -262,8 +262,14 @@ impl NodeBackend {
                 ],
             },
         };
-        shadows.into_iter().chain([registry, self.moving_leaves().await]).flatten().collect()
+        let others = [registry, sole_entities(&figures), self.moving_leaves().await];
+        shadows.into_iter().chain(others).flatten().collect()
     }
+}
+
+fn sole_entities(figures: &Value) -> Option<Wait> {
+    let rest = "of entities that no other member keeps; start their program at another member";
+    Wait::counted("entities", count(figures, "/entities/sole_keys"), "key", rest)
 }
 
 /// The data that stays on the disk of a node that leaves.
