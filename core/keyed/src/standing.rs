@@ -132,18 +132,19 @@ impl Facts<'_> {
 
     /// A copy that lacks released entries runs only when no node can have a better one.
     pub fn is_behind(&self, lacks: u64) -> bool {
-        let is_better = |peer: &Peer| peer.stand.part.copy.is_some() && peer.stand.lacks < lacks;
+        let is_better =
+            |(id, peer): (&NodeId, &Peer)| self.counts(*id, peer) && peer.stand.lacks < lacks;
         let is_known = self.reaches(&self.view.holders) && self.reaches(&self.view.retired);
-        lacks > 0 && (!is_known || self.peers.values().any(is_better))
+        lacks > 0 && (!is_known || self.peers.iter().any(is_better))
     }
 
     /// Whether a peer's copy has gone on without this node. Marks cannot tell, because work may need no entry.
     /// `None`: the peer's copy is changing.
-    pub fn is_outdated_by(&self, peer: &Peer, lacks: u64) -> Option<bool> {
+    pub fn is_outdated_by(&self, id: NodeId, peer: &Peer, lacks: u64) -> Option<bool> {
         let Stand { part, keeps, .. } = peer.stand;
         let is_changing = keeps && matches!(part.role, Role::Runs { .. } | Role::Follows(_));
         let own = self.header.map(|it| (it.position.epoch, it.position.number));
-        let is_dropped = own.is_none() || !peer.lists_me;
+        let is_dropped = self.counts(id, peer) && (own.is_none() || !peer.lists_me);
         (!is_changing).then_some(is_dropped && part.copy > own && peer.stand.lacks <= lacks)
     }
 
@@ -159,6 +160,12 @@ impl Facts<'_> {
         let is_known = has_waited || (!self.view.is_joining && self.reaches(&self.view.members));
         let is_rival = |peer: &Peer| peer.stand.is_keeper && peer.stand.lacks <= lacks;
         is_known && self.reaches(&self.view.holders) && !self.peers.values().any(is_rival)
+    }
+
+    /// Whether a peer has a copy of the shared state. A node that only forwards may have one from a time at which it was alone.
+    fn counts(&self, id: NodeId, peer: &Peer) -> bool {
+        let is_keeper = self.view.holders.contains(&id) || self.view.retired.contains(&id);
+        peer.stand.part.copy.is_some() && (peer.stand.keeps || is_keeper)
     }
 
     pub fn reaches(&self, nodes: &BTreeSet<NodeId>) -> bool {

@@ -74,7 +74,7 @@ impl Job {
         let facts = self.facts(view);
         let lacks = facts.lacks(facts.header);
         for (id, peer) in facts.peers {
-            match facts.is_outdated_by(peer, lacks) {
+            match facts.is_outdated_by(*id, peer, lacks) {
                 Some(true) => newer.insert(*id),
                 Some(false) => newer.remove(id),
                 None => continue,

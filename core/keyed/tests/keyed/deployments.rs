@@ -75,3 +75,16 @@ fn a_runner_that_dies_and_returns_without_the_code_holds_up_nobody() {
         assert_eq!(cluster.check_end(), Ok(()), "{hops}");
     }
 }
+
+#[test]
+fn the_copy_of_a_node_that_was_alone_and_now_forwards_holds_up_nobody() {
+    let mut cluster = Cluster::new(2);
+    cluster.nodes[1].keeps = false;
+    cluster.start(0);
+    cluster.pass(3 * TAKEOVER_MS);
+    cluster.nodes[0].keeps = false;
+    cluster.deploy(1, true);
+    cluster.publish(0);
+    cluster.pass(3 * TAKEOVER_MS);
+    assert_eq!((cluster.runners(), cluster.list(1)), (vec![1], vec![0]));
+}
