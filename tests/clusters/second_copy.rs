@@ -363,7 +363,7 @@ async fn has_nothing_to_send(owner: &Process) -> bool {
     figures["current"]["by_holder"]["c"] == true && figures["waiting_bytes"] == 0
 }
 
-async fn current(owner: &Member, holder: &str) {
+pub async fn current(owner: &Member, holder: &str) {
     let is_current = async || figures(owner.http()).await["current"]["by_holder"][holder] == true;
     until("the copy is current", is_current).await;
 }
@@ -381,8 +381,11 @@ fn without_handover(mut config: Config) -> Config {
     config
 }
 
+/// Takes the folder away in one step, because a holder may still be finishing a write to the copy of another member.
 fn emptied(config: Config) -> Config {
-    std::fs::remove_dir_all(&config.node.data_dir).expect("deleted");
+    let folder = &config.node.data_dir;
+    let lost = tempfile::tempdir_in(folder.parent().expect("the site")).expect("a folder").keep();
+    std::fs::rename(folder, lost.join("data")).expect("moved");
     config
 }
 

@@ -7,6 +7,7 @@ use outpost_node::config::sections::sink::Sink;
 use outpost_node::config::sections::source::Source;
 
 use crate::clusters::messages::{Site, start};
+use crate::embedding::entities::{COUNTER, file_of};
 use crate::support::client::{Client, Options, Properties};
 use crate::support::http;
 use crate::support::outpost::{Running, command};
@@ -43,7 +44,7 @@ fn metrics(text: &str) -> BTreeSet<&str> {
 
 #[e2e]
 async fn each_metric_that_is_named_is_there() {
-    // Metrics with a label appear with their first sink, source, request or limit. Those of renewals need a cluster.
+    // Metrics with a label appear with their first sink, source, kind, request or limit. Those of renewals need a cluster.
     let name = "out".to_owned();
     let url = format!("http://{}", free_port());
     let sink = Sink { name, url, ..Sink::default() };
@@ -58,6 +59,8 @@ async fn each_metric_that_is_named_is_there() {
     let mut config = Config { sink: vec![sink], source: vec![source], ..site.config("a", &[]) };
     config.limits.io_threads = Some(1); // its name is a label too
     config.limits.retained_max = 1;
+    let program = outpost::Node::builder().file(file_of(&config)).entities(COUNTER);
+    program.start().await.expect("it starts").stop().await;
     let node = start(config).await;
     let client = Client::connect(node.mqtt(), Options::v5("sensor")).await;
     for topic in ["kept", "refused", "refused"] {

@@ -31,7 +31,7 @@ guides! {
     hawkbit esp gateway_updates
     health alertmanager discovery leaves chaos tutorial
     rules
-    actors embedding failover seed_names workers
+    actors entities embedding failover seed_names workers
 }
 
 #[test]

@@ -89,6 +89,23 @@ async fn a_new_machine_that_restarts_without_a_device_file_deletes_no_device() {
 }
 
 #[e2e]
+async fn a_new_machine_that_starts_from_its_copy_with_a_new_device_file_deletes_no_device() {
+    let site = Site::new();
+    let (a, first) = member(&site, "a", &[]).await;
+    let (b, node) = member(&site, "b", &[&first]).await;
+    b.write(line("lamp", "one"));
+    expect(&[&a], "lamp", "one", true).await;
+    crate::clusters::second_copy::current(&node, "a").await;
+    node.stop().await;
+    fs::remove_dir_all(&b.config.node.data_dir).unwrap();
+
+    b.write(line("pump", "two"));
+    let _node = b.start().await;
+    expect(&[&a], "pump", "two", true).await;
+    assert!(a.admits("lamp", "one").await && b.admits("lamp", "one").await);
+}
+
+#[e2e]
 async fn a_new_machine_that_is_killed_as_its_old_lines_arrive_deletes_no_device() {
     let site = Site::new();
     let (a, first) = member(&site, "a", &[]).await;

@@ -115,7 +115,7 @@ impl Program {
     }
 }
 
-fn file_of(config: &Config) -> std::path::PathBuf {
+pub fn file_of(config: &Config) -> std::path::PathBuf {
     let file = Path::new(&config.node.data_dir).with_extension("toml");
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
     std::fs::write(&file, config.to_toml()).unwrap();

@@ -20,6 +20,11 @@ use crate::system::blocking::spawn_blocking;
 /// In `Space::Meta`: the node name under which the lines of this store's node are shared.
 const OWNER_KEY: &[u8] = b"devices/owner";
 
+/// The row for a store that begins from a copy. The copy lacks the device file, so a line that the new file lacks was not deleted.
+pub(crate) fn row_without_owner() -> (&'static [u8], Vec<u8>) {
+    (OWNER_KEY, Vec::new())
+}
+
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
@@ -39,7 +44,7 @@ pub(crate) struct Sharing {
 impl Sharing {
     /// Must precede the first link, see [`Fleet::missing_lines`].
     pub fn new(devices: &Devices, store: &Arc<DiskStore>, audit: &Audit) -> Self {
-        let row = store.get(Space::Meta, OWNER_KEY);
+        let row = store.get(Space::Meta, OWNER_KEY).map(|row| row.filter(|name| !name.is_empty()));
         let has_shared = !matches!(row, Ok(None));
         let stored = row.ok().flatten();
         let stored = stored.as_deref().and_then(|name| str::from_utf8(name).ok());

@@ -12,6 +12,7 @@ use outpost_model::counted;
 use outpost_pool::Place;
 use tracing::{debug, info, warn};
 
+use crate::auth::devices::sharing;
 use crate::cluster::fetched;
 use crate::config::{Config, link_config};
 use crate::system::clock::{self, CertificateClock};
@@ -80,7 +81,8 @@ async fn fetch(
     let marks = |holder: &str, origin: Origin| {
         let place = Place { holder: holder.to_owned(), store: origin.store };
         let marks = restore_marks(clock::now().wall_ms, false);
-        marks.into_iter().chain([fetched::row(place, from.is_none())]).collect()
+        let own = [fetched::row(place, from.is_none()), sharing::row_without_owner()];
+        marks.into_iter().chain(own).collect()
     };
     let fetch = Fetch { visitor: &visitor, data_dir: &config.node.data_dir, marks: &marks };
     let fetched = match from {
