@@ -381,11 +381,8 @@ fn without_handover(mut config: Config) -> Config {
     config
 }
 
-/// Takes the folder away in one step, because a holder may still be finishing a write to the copy of another member.
 fn emptied(config: Config) -> Config {
-    let folder = &config.node.data_dir;
-    let lost = tempfile::tempdir_in(folder.parent().expect("the site")).expect("a folder").keep();
-    std::fs::rename(folder, lost.join("data")).expect("moved");
+    std::fs::remove_dir_all(&config.node.data_dir).expect("deleted");
     config
 }
 

@@ -35,7 +35,8 @@ pub struct Shelf {
     folder: PathBuf,
     all: OnceCell<Mutex<Vec<Arc<Held>>>>,
     /// One folder is made or deleted at a time. An owner whose connection has ended offers the same fill again, and that names the same folder.
-    changing: tokio::sync::Mutex<()>,
+    /// The thread that does the work has the guard, because that thread outlasts a task that is ended.
+    changing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// One copy.
@@ -63,7 +64,11 @@ pub(crate) struct Turn<'a> {
 
 impl Shelf {
     pub fn new(data_dir: &Path) -> Self {
-        Self { folder: data_dir.join(COPIES_FOLDER), all: OnceCell::new(), changing: ().into() }
+        Self {
+            folder: data_dir.join(COPIES_FOLDER),
+            all: OnceCell::new(),
+            changing: Arc::default(),
+        }
     }
 
     /// The first call opens the copies.
@@ -77,19 +82,21 @@ impl Shelf {
 
     /// Ends the stream or fetch of a copy, and deletes the copy.
     pub async fn discard(&self, held: &Arc<Held>) {
-        let _changing = self.changing.lock().await;
+        let changing = Arc::clone(&self.changing).lock_owned().await;
         self.list().await.lock().retain(|other| !Arc::ptr_eq(other, held));
         let Some(store) = held.take_store().await else { return };
         let folder = held.folder.clone();
         blocking(move || {
             drop(store);
             delete(&folder);
+            drop(changing);
         })
         .await;
     }
 
     /// A node that starts on the same directory afterwards finds the copies free.
     pub async fn close(&self) {
+        let _changing = self.changing.lock().await;
         let all = self.all.get().map_or_default(|all| std::mem::take(&mut *all.lock()));
         for held in all {
             let store = held.take_store().await;
@@ -99,7 +106,7 @@ impl Shelf {
 
     /// Makes an empty copy, unless an earlier offer of this fill has just made it.
     pub(crate) async fn begin(&self, owner: &str, offer: &Offer) -> Result<Arc<Held>, String> {
-        let _changing = self.changing.lock().await;
+        let changing = Arc::clone(&self.changing).lock_owned().await;
         let list = self.list().await;
         let folder = self.folder.join(format!("{:016x}", offer.fill));
         if let Some(held) = list.lock().iter().find(|held| held.folder == folder) {
@@ -118,9 +125,10 @@ impl Shelf {
             delete(&folder);
             create_private(&folder).map_err(|why| format!("{}: {why}", folder.display()))?;
             let store = open_store(&folder)?;
-            Ok::<_, String>(Held::new(folder, Label { store_id: store.store_id(), ..label }, store))
+            let held = Held::new(folder, Label { store_id: store.store_id(), ..label }, store);
+            Ok::<_, String>((held, changing))
         });
-        let held = held.await?;
+        let (held, _changing) = held.await?;
         list.lock().push(Arc::clone(&held));
         Ok(held)
     }
