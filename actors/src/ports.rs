@@ -23,6 +23,12 @@ pub const FEED_CLIENTS: &str = "$feed/";
 /// Prefix of the client ids of the mailboxes of an embedding program. Other clients may not use it.
 pub const ACTOR_CLIENTS: &str = "$actor/";
 
+/// Added to the client id of a mailbox, for the session that keeps the messages which were set aside.
+pub const ASIDE: &str = ":aside";
+
+/// The user property with the reason for which a message was set aside.
+pub const REASON_PROPERTY: &str = "set-aside";
+
 /// Whether a client id belongs to a bridge, a feed or an actor, whose sessions stay on their node.
 pub fn is_bound_to_node(client_id: &str) -> bool {
     [BRIDGE_CLIENTS, FEED_CLIENTS, ACTOR_CLIENTS].iter().any(|it| client_id.starts_with(it))

@@ -9,7 +9,9 @@ use outpost::{Actor, BoxError, Context, Error, Mailbox, Node};
 use outpost_node::Hooks;
 use serde_json::{Value, json};
 
+use super::entities::file_of;
 use super::{Pen, ask, builder, clerk, diary, has_problem, listed, problems};
+use crate::clusters::messages::{Site, start as start_member};
 use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;
 use crate::support::outpost::outpost_in;
@@ -86,6 +88,17 @@ async fn messages_that_cannot_succeed_are_set_aside_with_their_reasons() {
     assert_eq!(lines[1]["user_properties"], json!([["set-aside", "no such valve"]]));
     let reason = "attempt 3 of 3 has failed: panicked: a planted fault";
     assert_eq!(lines[2]["user_properties"], json!([["set-aside", reason]]));
+    let retried = ask(&node, &["client", "queue", "retry", "$actor/valve:aside"]).await;
+    assert_eq!(retried, "$actor/valve:aside: 3 back in the mailbox\n");
+    diary.expect(&["reject", "panic", "panic", "panic"]).await;
+    has_problem(&node, "actor valve has set aside 3 messages").await;
+    assert_eq!(
+        ask(&node, &["client", "queue", "dump", "$actor/valve:aside"])
+            .await
+            .matches("set-aside")
+            .count(),
+        3
+    );
     ask(&node, &["client", "queue", "drain", "--yes", "$actor/valve:aside"]).await;
     until("the end of the problem", async || problems(&node).await.is_empty()).await;
     node.stop().await;
@@ -167,6 +180,40 @@ async fn a_message_that_ends_the_process_comes_again_and_is_set_aside_at_last() 
     diary.expect(&["last"]).await;
     has_problem(&killed[3], "the process has ended during attempt 2 of 2").await;
     futures_util::future::join_all(killed.into_iter().map(Node::stop)).await;
+}
+
+#[e2e]
+async fn an_actor_that_moves_from_a_forgotten_member_gets_the_messages_that_were_held_for_it() {
+    let site = Site::new();
+    let (pen, mut diary) = diary();
+    let config = site.config("a", &[]);
+    let first = start_member(config.clone()).await;
+    let with_actor = async |config| {
+        let node = Node::builder().file(file_of(&config));
+        node.spawn("twin", Mailbox::new("reading"), clerk(&pen)).start().await.unwrap()
+    };
+    let lost = with_actor(site.config("b", &[&first])).await;
+    let sensor = Client::connect(first.mqtt(), Options::v5("sensor")).await;
+    until("the actor is known", async || {
+        sensor.publish("reading", "\"probe\"", 1).await;
+        !diary.rest().is_empty()
+    })
+    .await;
+    lost.stop().await;
+    for text in ["\"one\"", "\"two\""] {
+        sensor.publish("reading", text, 1).await;
+    }
+    let forget =
+        async || http::ask(first.http(), "DELETE", "/api/v1/cluster/member?node=b", "").await.0;
+    until("the member is forgotten", async || forget().await == 200).await;
+    first.stop().await;
+    let node = with_actor(config).await;
+    let mut line = diary.next().await;
+    while line == "probe" {
+        line = diary.next().await;
+    }
+    assert_eq!([line, diary.next().await], ["one", "two"]);
+    node.stop().await;
 }
 
 fn copy(from: &Path, to: &Path) {

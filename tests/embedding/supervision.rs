@@ -142,6 +142,29 @@ async fn a_failing_start_is_a_problem_and_uses_up_no_attempts() {
 }
 
 #[e2e]
+async fn a_worker_that_cannot_start_leaves_its_jobs_to_the_others_and_returns() {
+    let (pen, mut diary) = diary();
+    let (late_pen, mut late_diary) = super::diary();
+    let is_present = Arc::new(AtomicBool::new(false));
+    let device = Arc::clone(&is_present);
+    let jobs = || Mailbox::new("$share/crew/jobs");
+    let node = Node::builder().temporary().spawn("sound", jobs(), clerk(&pen));
+    let node = node.spawn("broken", jobs(), move || Driver(late_pen.clone(), Arc::clone(&device)));
+    let node = node.start().await.unwrap();
+    for _ in 0..20 {
+        node.client().send("jobs", "job").await.unwrap();
+    }
+    diary.expect(&["job"; 20]).await;
+    is_present.store(true, SeqCst);
+    until("the worker gets jobs again", async || {
+        node.client().send("jobs", "job").await.unwrap();
+        !late_diary.rest().is_empty()
+    })
+    .await;
+    node.stop().await;
+}
+
+#[e2e]
 async fn orders_that_were_drained_or_have_expired_while_start_failed_are_not_carried_out() {
     let (pen, mut diary) = diary();
     let is_present = Arc::new(AtomicBool::new(false));
@@ -325,6 +348,8 @@ async fn a_handler_that_hangs_is_a_problem_and_its_message_outlasts_the_stop() {
     diary.expect(&["hang"]).await;
     let hangs = ["actor valve has not returned from `handle` for more than 30s"];
     until_after(Duration::from_secs(30), hangs[0], async || problems(&node).await == hangs).await;
+    let tree = ask(&node, &["actors", "--role", "application"]).await;
+    assert!(tree.contains("valve  hanging  mailbox 1  ") && tree.contains("1 not well"), "{tree}");
     node.stop().await;
     let make = move || Driver(pen.clone(), Arc::new(true.into()));
     let node =

@@ -39,6 +39,12 @@ routes! {
         answer: QueueDrained,
         errors: [404],
     }
+    /// Moves the messages that an actor has set aside to the end of its mailbox. `drained` counts them.
+    RetryQueue = POST "/api/v1/client/queue/retry" for Operator, loopback {
+        query: DrainQueueQuery,
+        answer: QueueDrained,
+        errors: [404],
+    }
 }
 
 queries! {
@@ -85,7 +91,7 @@ queries! {
     pub struct DrainQueueQuery {
         /// The client id.
         pub id: String,
-        /// Drop the messages whose `place` is lower. 0 drops all.
+        /// Take the messages whose `place` is lower. 0 takes all.
         #[serde(default)]
         pub upto: u64,
     }

@@ -101,7 +101,7 @@ queries! {
     pub struct ActorsQuery {
         /// For example `shard` or `session`.
         pub role: Option<String>,
-        /// `running`, `hibernated`, `restarting` or `quarantined`.
+        /// `running`, `hibernated`, `restarting`, `quarantined`, or `hanging` for a program's actor.
         pub state: Option<String>,
     }
 }
@@ -251,7 +251,7 @@ answers! {
         pub kind: String,
         pub role: String,
         pub name: String,
-        /// `running`, `hibernated`, `restarting` or `quarantined`.
+        /// `running`, `hibernated`, `restarting`, `quarantined`, or `hanging` for a program's actor.
         pub state: String,
         pub mailbox: usize,
         /// 0 when the actor has no mailbox, or one without a limit of its own.

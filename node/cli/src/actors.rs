@@ -17,7 +17,7 @@ use super::output::{self, Paint};
     after_help = "Example:\n  outpost actors\n  outpost actors --state quarantined\n  outpost actors --json | jq '.actors[] | select(.restarts > 0)'"
 )]
 pub struct Actors {
-    /// Only actors in this state (running, restarting, quarantined, hibernated)
+    /// Only actors in this state (running, restarting, quarantined, hibernated, hanging)
     #[arg(long, value_name = "STATE")]
     state: Option<String>,
     /// Only actors of this role (shard, session, channel, …)
@@ -115,10 +115,13 @@ impl Drawing<'_> {
             "quarantined" => self.paint.bad("quarantined"),
             other => self.paint.fair(other),
         };
-        let kind = self.paint.faint(&format!("({})", actor.kind));
-        let mut line = format!("{} {} {kind}  {state}", actor.role, actor.name);
+        let mut line = format!("{} {}  {state}", actor.role, actor.name);
         if actor.mailbox_max > 0 {
-            let _ = write!(line, "  mailbox {}/{}", actor.mailbox, actor.mailbox_max);
+            let _ = write!(line, "  mailbox {}", actor.mailbox);
+        }
+        // A mailbox on disk has a limit that only the disk reaches.
+        if (1..1_000_000).contains(&actor.mailbox_max) {
+            let _ = write!(line, "/{}", actor.mailbox_max);
         }
         if actor.restarts > 0 {
             let _ = write!(line, "  restarts {}", actor.restarts);
@@ -168,10 +171,10 @@ mod tests {
             actor("store", Some("node"), "store", "running"),
         ];
         let expected = "\
-node node (ractor)  running  mailbox 1/256
-├─ shard s0 (ractor)  running  mailbox 1/256
-│  ├─ session dev-1 (cell)  running  mailbox 1/256
-│  ├─ session dev-3 (cell)  quarantined  mailbox 1/256  restarts 5  cause: panicked: index out of bounds
+node node  running  mailbox 1/256
+├─ shard s0  running  mailbox 1/256
+│  ├─ session dev-1  running  mailbox 1/256
+│  ├─ session dev-3  quarantined  mailbox 1/256  restarts 5  cause: panicked: index out of bounds
 │  └─ … and 1 more that are well (--limit)
 └─ … and 1 more that are well (--limit)
 6 actors, 1 not well
@@ -188,7 +191,7 @@ node node (ractor)  running  mailbox 1/256
         ];
         assert_eq!(
             tree(&actors, 5, Paint::off()),
-            "x c (ractor)  running  mailbox 1/256\n3 actors, 0 not well\n"
+            "x c  running  mailbox 1/256\n3 actors, 0 not well\n"
         );
     }
 }

@@ -1,10 +1,10 @@
-//! `outpost client queue`: show, print or drop the messages that wait for a client.
+//! `outpost client queue`: show, print, drop or retry the messages that wait for a client.
 
 use clap::{Args, Subcommand};
 use outpost_api::Route;
 use outpost_api::clients::{
     ClientQuery, ClientQueue, DrainQueue, DrainQueueQuery, GetQueue, ListQueuedMessages,
-    QueuedMessagesQuery,
+    QueueDrained, QueuedMessagesQuery, RetryQueue,
 };
 
 use super::api::{Api, SiteApi};
@@ -27,6 +27,7 @@ enum Verb {
     Show(Show),
     Dump(Dump),
     Drain(Drain),
+    Retry(Retry),
 }
 
 /// Show the length and the limits of a queue
@@ -76,12 +77,26 @@ struct Drain {
     asked: SiteApi,
 }
 
+/// Give an actor the messages again that it has set aside; they come behind those in its mailbox
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  outpost client queue retry '$actor/valve:aside'")]
+struct Retry {
+    /// The session that `outpost status` names
+    id: String,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    asked: SiteApi,
+}
+
 impl Queue {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             Verb::Show(verb) => verb.run(),
             Verb::Dump(verb) => verb.run(),
             Verb::Drain(verb) => verb.run(),
+            Verb::Retry(verb) => verb.run(),
         }
     }
 }
@@ -149,17 +164,8 @@ impl Drain {
                 return Err(Failure::new("nothing was dropped"));
             }
         }
-        let mut upto = 0;
-        let mut drained = 0;
-        let mut idle = 0;
-        while idle < IDLE_ROUNDS_MAX {
-            let query = DrainQueueQuery { id: self.id.clone(), upto };
-            let done = self.asked.api().call(DrainQueue::call().query(&query))?;
-            drained += done.drained;
-            idle = if done.drained == 0 { idle + 1 } else { 0 };
-            let Some(again) = done.again_upto else { break };
-            upto = again;
-        }
+        let drained =
+            take_all(&self.id, |query| self.asked.api().call(DrainQueue::call().query(query)))?;
         let left = fetch(&self.asked.api(), &self.id)?.read()?.queued;
         if self.json {
             let body = serde_json::json!({ "drained": drained, "queued": left });
@@ -167,4 +173,38 @@ impl Drain {
         }
         output::print(&format!("{}: {drained} dropped, {left} queued\n", self.id))
     }
+}
+
+impl Retry {
+    fn run(self) -> Result<(), Failure> {
+        if !self.id.starts_with("$actor/") {
+            let why =
+                "only an actor sets messages aside, in a session such as '$actor/valve:aside'";
+            return Err(Failure::usage(format!("{:?}: {why}; write it in single quotes", self.id)));
+        }
+        let retried =
+            take_all(&self.id, |query| self.asked.api().call(RetryQueue::call().query(query)))?;
+        if self.json {
+            return output::print(&format!("{:#}\n", serde_json::json!({ "retried": retried })));
+        }
+        output::print(&format!("{}: {retried} back in the mailbox\n", self.id))
+    }
+}
+
+/// Repeats a request until it has taken all messages that were queued at the first one. Returns their number.
+fn take_all(
+    id: &str,
+    take: impl Fn(&DrainQueueQuery) -> Result<QueueDrained, Failure>,
+) -> Result<usize, Failure> {
+    let mut upto = 0;
+    let mut taken = 0;
+    let mut idle = 0;
+    while idle < IDLE_ROUNDS_MAX {
+        let done = take(&DrainQueueQuery { id: id.to_owned(), upto })?;
+        taken += done.drained;
+        idle = if done.drained == 0 { idle + 1 } else { 0 };
+        let Some(again) = done.again_upto else { break };
+        upto = again;
+    }
+    Ok(taken)
 }

@@ -150,6 +150,8 @@ pub enum AdminRequest {
     QueueMessages(String, u64),
     /// Drop deliveries of a client's queue below this sequence number. 0 drops all.
     QueueDrain(String, u64),
+    /// The same for messages that an actor has set aside, which return to its mailbox.
+    QueueRetry(String, u64),
     /// List retained messages: filter, last topic of the previous page, limit.
     Retained(TopicFilter, String, usize),
     /// Show the retained message of a topic with its payload.

@@ -6,10 +6,11 @@ use outpost_mqtt::packet::PacketId;
 use outpost_mqtt::window::{Delivery, Outbound, packet_id_of};
 
 use crate::ledger::{DropReason, Exit};
+use crate::ports::{ACTOR_CLIENTS, ASIDE, REASON_PROPERTY};
 use crate::session::SessionId;
 use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::session::queue::ReadFailure;
-use crate::shard::{Clocks, Events, LogLevel, Shard, ShardJournal, Why};
+use crate::shard::{Clocks, Events, LocalPublish, LogLevel, Shard, ShardJournal, Why};
 
 /// Messages in one page of a queue.
 pub const QUEUE_PAGE_MAX: usize = 256;
@@ -159,6 +160,48 @@ impl Shard {
     }
 
     pub(crate) fn drain_queue(&mut self, session: SessionId, upto: u64) -> Option<Drained> {
+        let (gone, drained) = self.take_deliveries(session, upto)?;
+        gone.iter().for_each(|delivery| self.drop_delivery(session, delivery, DropReason::Drained));
+        Some(drained)
+    }
+
+    /// Moves messages that an actor has set aside to the end of its mailbox, in the batch of this turn. `upto` and the answer are
+    /// those of [`Shard::queue_drain`]. A full mailbox takes none. `None`: this mailbox has set nothing aside.
+    pub fn retry_aside(&mut self, mailbox: &str, upto: u64, now: Now) -> Option<Drained> {
+        self.set_now(now);
+        let to = self.sessions.of_client(mailbox).filter(|_| mailbox.starts_with(ACTOR_CLIENTS))?;
+        let aside = self.sessions.of_client(&format!("{mailbox}{ASIDE}"))?;
+        if self.sessions.lacks_room(&self.sessions[to]) {
+            return Some(Drained { drained: 0, again_upto: None });
+        }
+        let next_seq = self.sessions[aside].next_seq;
+        let upto = if upto == 0 { next_seq } else { upto.min(next_seq) };
+        self.sessions.overtaking.forget(aside, &mut self.journal);
+        let (taken, drained) = self.take_deliveries(aside, upto)?;
+        for Delivery { seq, message, .. } in taken {
+            self.forget_delivery(
+                aside,
+                seq,
+                message.id,
+                message.cost_bytes() as u64,
+                Exit::Delivered,
+            );
+            let mut properties = message.properties.clone();
+            properties
+                .iter_mut()
+                .for_each(|it| it.user.retain(|(name, _)| name != REASON_PROPERTY));
+            let again = LocalPublish::new(message.topic.clone(), message.payload.clone());
+            self.queue_for(mailbox, LocalPublish { properties, ..again }, now);
+        }
+        Some(drained)
+    }
+
+    /// The caller forgets the deliveries.
+    fn take_deliveries(
+        &mut self,
+        session: SessionId,
+        upto: u64,
+    ) -> Option<(Vec<Delivery>, Drained)> {
         let slot = self.sessions.get(session)?;
         let cell = slot.cell;
         let number = slot.number;
@@ -204,11 +247,7 @@ impl Shard {
         if drained > 0 {
             self.sessions.note_deletion(self.journal.mark());
         }
-        for delivery in gone {
-            self.drop_delivery(session, &delivery, DropReason::Drained);
-        }
-
-        Some(Drained { drained, again_upto: again.then_some(upto) })
+        Some((gone, Drained { drained, again_upto: again.then_some(upto) }))
     }
 }
 

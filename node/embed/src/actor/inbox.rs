@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use futures_util::future::BoxFuture;
 use outpost_actors::broker::Unavailable;
+use outpost_actors::ports::{ASIDE, REASON_PROPERTY};
 use outpost_actors::shard::LocalPublish;
 use outpost_mqtt::packet::PacketId;
 use outpost_node::mqtt::data_thread::Command;
@@ -20,12 +21,6 @@ use crate::{Client, Mailbox, Message, Shadow};
 
 /// The pause after the node has refused a mailbox, for example because its disk is full.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-
-/// Added to the client id of a mailbox, for the session that keeps the messages which were set aside.
-pub(super) const ASIDE: &str = ":aside";
-
-/// The user property of a message that was set aside.
-pub(super) const REASON_PROPERTY: &str = "set-aside";
 
 /// A reason may quote a payload of megabytes.
 const REASON_BYTES: usize = 512;
@@ -188,6 +183,14 @@ impl Inbox {
         self.opening = None;
         if let Some(session) = self.session.take() {
             session.close().await;
+        }
+    }
+
+    /// Leaves the actor's share groups until it waits for a message again, so that the other actors get the jobs.
+    pub(super) async fn stand_back(&mut self) {
+        if self.mailbox.has_share_group() {
+            self.first = None;
+            self.close().await;
         }
     }
 

@@ -26,7 +26,7 @@ pub(super) async fn begin<A: Actor>(
     make: Arc<impl Fn() -> A + Send + Sync + 'static>,
 ) -> Result<Life, String> {
     // Held for the whole life, so a stop knows when the life is over.
-    let inbox = Arc::clone(&entry.inbox).lock_owned().await;
+    let mut inbox = Arc::clone(&entry.inbox).lock_owned().await;
     let context = Context::new(actors, Arc::clone(&entry));
     let start = call(&entry, "start", async {
         let mut actor = make();
@@ -42,6 +42,7 @@ pub(super) async fn begin<A: Actor>(
         }
         Some(Err(why)) => {
             context.stop_children().await;
+            inbox.stand_back().await;
             Err(format!("start: {}", causes(&why)))
         }
         None => Ok(Box::pin(pending())),

@@ -139,6 +139,10 @@ impl Mailbox {
         all.into_iter().collect()
     }
 
+    pub(super) fn has_share_group(&self) -> bool {
+        self.subscriptions().iter().any(|filter| filter.starts_with("$share/"))
+    }
+
     pub(super) fn shadow_of(&self, topic: &str) -> Option<&ShadowKey> {
         self.shadows.iter().find(|(deltas, _)| *deltas == *topic).map(|(_, key)| key)
     }

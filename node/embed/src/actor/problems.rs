@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use outpost_actors::ports::ACTOR_CLIENTS;
+use outpost_actors::ports::{ACTOR_CLIENTS, ASIDE, REASON_PROPERTY};
 use outpost_node::mqtt::data_thread::Command;
 use outpost_problems::{Level, ListedProblem, SINGLY_LISTED_MAX, problem, shortened, unknown};
 
 use super::entry::Entry;
-use super::inbox::{ASIDE, REASON_PROPERTY};
 use crate::Client;
 
 const SUBJECT: &str = "actors";
@@ -34,7 +33,7 @@ pub(super) async fn find(client: &Client, entries: &[Arc<Entry>]) -> Vec<ListedP
             let oldest = if is_shown { oldest(client, id).await } else { None };
             let cause = format!("has set aside {messages}{}", oldest.unwrap_or_default());
             let remedy = format!(
-                "`outpost client queue dump '{id}'` shows the messages, and `outpost client queue drain '{id}'` deletes them"
+                "`outpost client queue dump '{id}'` shows the messages; `retry` in place of `dump` gives them to the actor again, and `drain` deletes them"
             );
             found.push(problem(Level::Warning, SUBJECT, format!("actor {actor}"), cause, remedy));
         } else if !entries.iter().any(|entry| is_responsible(entry, name)) {
@@ -55,7 +54,7 @@ fn is_responsible(entry: &Entry, mailbox: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/') && !*entry.is_serving.borrow())
 }
 
-fn slow_call(entry: &Entry) -> Option<ListedProblem> {
+pub(super) fn slow_call(entry: &Entry) -> Option<ListedProblem> {
     let (method, _) = entry.call.lock().filter(|(_, since)| since.elapsed() >= SLOW_CALL)?;
     let cause = format!("has not returned from `{method}` for more than {SLOW_CALL:?}");
     let remedy = "put a time limit on calls that can hang; a restart of the program ends this call";

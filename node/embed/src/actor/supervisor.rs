@@ -288,6 +288,9 @@ impl Feature for Actors {
             for child in children.iter_mut().filter(|child| child.role == ROLE) {
                 let Some(entry) = entries.get(&child.name) else { continue };
                 child.parent = entry.parent().map(str::to_owned).or(child.parent.take());
+                if let Some(slow) = problems::slow_call(entry) {
+                    (child.state, child.cause) = ("hanging", Some(slow.cause));
+                }
                 let id = entry.client.name.clone();
                 if let Ok(Some(queue)) =
                     self.client.broker.with(move |shard, _| shard.queue(&id)).await

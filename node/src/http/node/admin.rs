@@ -5,11 +5,12 @@ use std::sync::Arc;
 use base64ct::{Base64, Encoding};
 use bytes::Bytes;
 use outpost_actors::broker::Broker;
+use outpost_actors::ports::ASIDE;
 use outpost_actors::shard::{Kicked, LocalPublish, Shard, TRACES_MAX, TraceTarget};
 use outpost_api::Route;
 use outpost_api::aws_iot::{GetRetainedMessage, RetainedMessage};
 use outpost_api::clients::{
-    DrainQueue, GetClient, GetQueue, KickClient, ListClients, ListQueuedMessages,
+    DrainQueue, GetClient, GetQueue, KickClient, ListClients, ListQueuedMessages, RetryQueue,
 };
 use outpost_api::cluster::{EvictMember, ForgetMember};
 use outpost_api::drain::{GetDrain, StartDrain};
@@ -90,6 +91,12 @@ impl NodeBackend {
             }
             AdminRequest::QueueDrain(id, upto) => {
                 of_client::<DrainQueue>(&id, data_thread.drain_queue(id.clone(), upto).await)
+            }
+            AdminRequest::QueueRetry(id, upto) => {
+                let mailbox = id.strip_suffix(ASIDE).unwrap_or(&id).to_owned();
+                let retried = data_thread
+                    .with_durable(move |shard, now| shard.retry_aside(&mailbox, upto, now));
+                of_client::<RetryQueue>(&id, retried.await)
             }
             AdminRequest::Retained(filter, after, limit) => body::<ListRetained>(
                 data_thread

@@ -154,6 +154,15 @@ pub(super) async fn queue_drain(
     answer(&backend, AdminRequest::QueueDrain(id, upto)).await
 }
 
+/// `POST /api/v1/client/queue/retry?id=&upto=`.
+pub(super) async fn queue_retry(
+    backend: Data<Shared>,
+    query: Query<DrainQueueQuery>,
+) -> Result<HttpResponse, ApiError> {
+    let DrainQueueQuery { id, upto } = query.into_inner();
+    answer(&backend, AdminRequest::QueueRetry(id, upto)).await
+}
+
 /// `GET /api/v1/retained?filter=&after=&limit=`.
 pub(super) async fn retained(
     backend: Data<Shared>,

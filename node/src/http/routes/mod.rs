@@ -133,6 +133,11 @@ fn admin_routes(app: &mut web::ServiceConfig) {
                 .default_service(only_post()),
         )
         .service(
+            web::resource("/api/v1/client/queue/retry")
+                .post(admin::queue_retry)
+                .default_service(only_post()),
+        )
+        .service(
             web::resource("/api/v1/redirect")
                 .get(admin::redirection)
                 .post(admin::redirect)

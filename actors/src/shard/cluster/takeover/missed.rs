@@ -5,6 +5,7 @@
 //! | is built from its entries | every lost store, because the holders know where the session was |
 //! | is in a move when a store is lost | that store |
 //! | is at a node whose own store was lost | that store |
+//! | is the new mailbox of an actor | every forgotten node, because the directory does not say where an actor was |
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,7 @@ use outpost_membership::TopicId;
 use outpost_model::topic::pattern_matches;
 use outpost_model::{NodeId, Now};
 
+use crate::ports::{ACTOR_CLIENTS, ASIDE};
 use crate::session::SessionId;
 use crate::shadow_driver::RESEND_TOPIC;
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, LOST, Loss};
@@ -39,6 +41,11 @@ impl Arrivals<'_> {
         let Some(mut lost) = from.or_else(local) else { return };
         // The claim of the lost session may have gone, for example in a handover.
         lost.extend(self.peers.lost_stores_of(client_id).chain([me]));
+        if client_id.starts_with(ACTOR_CLIENTS) && !client_id.ends_with(ASIDE) {
+            lost.extend(
+                self.marked_nodes().filter(|it| self.loss_of(*it) == Some(Loss::Forgotten)),
+            );
+        }
         let may_have_moved = has_entries && !self.config.is_local_client(client_id);
         lost.retain(|node| self.loss_of(*node).is_some() || (*node == me && self.has_lost_store()));
         if !lost.is_empty() {
@@ -59,12 +66,17 @@ impl Arrivals<'_> {
     /// Makes a session request the messages of every lost store. These stores are not among the earlier nodes of the session, so a
     /// holder serves the session only if it knows the client.
     fn request_from_any(&mut self, session: SessionId) {
-        let marks = self.cluster_state.entries(LOST);
-        let nodes = marks.filter_map(|(key, _)| key[LOST.len()..].parse().ok().map(NodeId));
-        let lost: Vec<NodeId> = nodes.filter(|node| self.loss_of(*node).is_some()).collect();
+        let lost: Vec<NodeId> =
+            self.marked_nodes().filter(|it| self.loss_of(*it).is_some()).collect();
         if !lost.is_empty() {
             self.keep_receipts(session, [], lost);
         }
+    }
+
+    /// The nodes that have the mark of a loss, which may be over.
+    fn marked_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let marks = self.cluster_state.entries(LOST);
+        marks.filter_map(|(key, _)| key[LOST.len()..].parse().ok().map(NodeId))
     }
 
     /// Makes a session that is built from its entries request the messages of all its filters. It has none of them.
