@@ -130,6 +130,11 @@ pub trait WiredPlant: Send + Sync {
         false
     }
 
+    /// Whether this member has one. It knows that before its devices have started.
+    fn is_here(&self, _topic: &str) -> bool {
+        false
+    }
+
     /// The present `reported` of a thing that is a wired device of this node. A value without a good reading is null.
     fn reported(&self, _thing: &str) -> Option<serde_json::Map<String, serde_json::Value>> {
         None

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use outpost_actors::shard::{FeedSpec, Shard};
 use outpost_model::{Now, Time};
 use outpost_rule_engine::{
-    Action, Commit, Definition, Engine, History, Input, Program, Settings, ShadowError,
+    Action, Commit, Definition, Engine, History, Input, Program, Seat, Settings, ShadowError,
     Surroundings,
 };
 use outpost_rule_sql::{Dialect, StateLimits};
@@ -79,7 +79,8 @@ impl Rules {
             aside_messages_max: None,
             backlog_wait_ms: 86_400_000,
             takeover_ms: 10_000,
-            is_public: false,
+            seat: Seat::Lone,
+            pool: [].into(),
         };
         let rules = RULES
             .iter()

@@ -94,7 +94,17 @@ impl Site {
 
     /// Reuses the data of an earlier process of this name.
     pub async fn start_process(&self, name: &str, seeds: &[&Process]) -> Process {
+        self.start_process_with(name, seeds, |_| {}).await
+    }
+
+    pub async fn start_process_with(
+        &self,
+        name: &str,
+        seeds: &[&Process],
+        change: impl FnOnce(&mut Config),
+    ) -> Process {
         let mut config = self.config(name, &[]);
+        change(&mut config);
         let seeds = seeds.iter().map(|seed| seed.address.clone()).collect();
         config.cluster.as_mut().expect("a member").seeds = seeds;
         let file = self.folder.path().join(format!("{name}.toml"));
@@ -137,8 +147,18 @@ impl Site {
 
     /// A node behind a relay that is cut from the start. The node can dial out.
     pub async fn start_unreachable(&self, name: &str, seeds: &[&Member]) -> Member {
+        self.start_unreachable_with(name, seeds, |_| {}).await
+    }
+
+    pub async fn start_unreachable_with(
+        &self,
+        name: &str,
+        seeds: &[&Member],
+        change: impl FnOnce(&mut Config),
+    ) -> Member {
         let front = Front::bind().await;
         let mut config = self.config(name, seeds);
+        change(&mut config);
         let cluster = config.cluster.as_mut().expect("just set");
         cluster.advertise = Some(front.addr());
         let relay = front.relay_to(cluster.bind);

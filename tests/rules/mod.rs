@@ -11,6 +11,7 @@ mod once;
 mod pasted;
 mod remedies;
 mod reserved;
+mod shared;
 mod state;
 mod triggers;
 

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
+use super::shared::in_pool;
 use super::{listener, next_json, put, reaches, status};
 use crate::clusters::messages::{Member, Site, interest_is_known, linked, start};
 use crate::support::client::{Client, Options};
@@ -17,7 +18,7 @@ const RISE: &str =
 const COPY: &str = "SELECT n FROM 'plant/+'";
 
 #[e2e]
-async fn one_node_follows_a_sensor_over_all_nodes_and_keeps_the_rule_over_its_restart() {
+async fn one_node_follows_a_sensor_over_all_nodes_and_hands_its_state_over_when_it_stops() {
     let site = Site::new();
     let mut nodes = three(&site, 60).await;
     add_once(&nodes, "hot", RISE).await;
@@ -33,44 +34,35 @@ async fn one_node_follows_a_sensor_over_all_nodes_and_keeps_the_rule_over_its_re
     }
 
     let config = runner.stop().await;
-    reaches(nodes[1].http(), "hot", "/state", "waiting").await;
     for temp in [43, 21, 44] {
         report(nodes[1].mqtt(), &json!({ "temp": temp })).await;
     }
-    let runner = start(config).await;
     assert_eq!(next_json(&mut alarms).await["temp"], 44, "43 is no rise");
-    assert_eq!(status(runner.http(), "hot").await["state"], "running");
+    reaches(start(config).await.http(), "hot", "/state", "elsewhere").await;
 }
 
 #[e2e]
-async fn sites_run_the_rule_during_a_cut_give_it_back_and_each_message_fires_once() {
+async fn a_site_runs_the_rule_while_the_pool_is_away_gives_it_back_and_each_message_fires_once() {
     let site = Site::new();
-    let cloud = site.start_behind_a_relay("cloud", &[]).await;
-    let north = site.start_unreachable("north", &[&cloud]).await;
-    let south = site.start_unreachable("south", &[&cloud]).await;
-    let nodes = [cloud, north, south];
-    for node in &nodes {
-        node.reload(|config| config.rules.takeover_s = 1).await;
-    }
-    let [cloud, north, south] = &nodes;
+    let cloud = start(in_pool(site.config("cloud", &[]))).await;
+    let mut config = site.config("north", &[&cloud]);
+    config.rules.takeover_s = 1;
+    let nodes = [cloud, start(config).await];
+    let [cloud, north] = &nodes;
     let mut results = subscriber(north, cloud).await;
-    subscriber_is_known(north, south).await;
     add_once(&nodes, "copy", COPY).await;
-    assert_eq!(runner_among(&nodes, "copy").await, 0, "the cloud has the most links");
+    assert_eq!(runner_among(&nodes, "copy").await, 0, "only the cloud is in the pool");
 
-    cloud.set_cut(true);
-    // The first of these go into the outbox for the cloud, whose loss is not noticed yet.
-    for n in 0..20 {
+    let [cloud, north] = nodes;
+    let cloud = cloud.stop().await;
+    for n in 0..21 {
         report(north.mqtt(), &json!({ "n": n })).await;
     }
-    for n in 0..20 {
+    for n in 0..21 {
         assert_eq!(next_json(&mut results).await["n"], n);
     }
-    report(cloud.mqtt(), &json!({ "n": 20 })).await;
-    evaluated(cloud.http(), "copy", 1).await;
 
-    cloud.set_cut(false);
-    assert_eq!(next_json(&mut results).await["n"], 20);
+    let nodes = [start(cloud).await, north];
     assert_eq!(runner_among(&nodes, "copy").await, 0);
     for (node, n) in nodes.iter().zip(21..) {
         report(node.mqtt(), &json!({ "n": n })).await;
@@ -79,10 +71,10 @@ async fn sites_run_the_rule_during_a_cut_give_it_back_and_each_message_fires_onc
 }
 
 #[e2e]
-async fn a_drained_node_gives_the_rule_away_and_still_closes_its_open_window() {
+async fn a_drained_node_gives_the_rule_away_with_its_open_window() {
     let site = Site::new();
     let nodes = three(&site, 60).await;
-    let sql = "SELECT count(*) AS n FROM 'plant/+' GROUP BY SESSIONWINDOW(ss, 60, 3)";
+    let sql = "SELECT count(*) AS n FROM 'plant/+' GROUP BY COUNTWINDOW(4)";
     add_once(&nodes, "count", sql).await;
     let first = runner_among(&nodes, "count").await;
     let other = &nodes[(first + 1) % 3];
@@ -95,16 +87,12 @@ async fn a_drained_node_gives_the_rule_away_and_still_closes_its_open_window() {
     reaches(nodes[first].http(), "count", "/state", "elsewhere").await;
     assert_ne!(runner_among(&nodes, "count").await, first);
     report(other.mqtt(), &json!({})).await;
-    let mut count = 0;
-    while count < 4 {
-        count += next_json(&mut results).await["n"].as_u64().unwrap();
-    }
-    assert_eq!(count, 4);
+    assert_eq!(next_json(&mut results).await["n"], 4);
     reaches(nodes[first].http(), "count", "/state_keys", 0).await;
 }
 
 #[e2e]
-async fn a_timer_ticks_on_one_node_and_moves_at_once_when_that_node_is_forgotten() {
+async fn a_timer_ticks_on_one_node_and_moves_at_once_when_that_node_stops() {
     let site = Site::new();
     let mut nodes = three(&site, 3_600).await;
     add_once(&nodes, "tick", "SELECT timestamp FROM '$timer/100ms'").await;
@@ -118,8 +106,7 @@ async fn a_timer_ticks_on_one_node_and_moves_at_once_when_that_node_is_forgotten
         }
     };
     expect_ticks(5).await;
-    let lost = runner.stop().await.node.name;
-    forget(&nodes, &lost).await;
+    runner.stop().await;
     let heir = &nodes[runner_among(&nodes, "tick").await];
     let fired = async || status(heir.http(), "tick").await["counts"]["fired"].as_u64() > Some(5);
     until("the heir ticks", fired).await;
@@ -170,7 +157,9 @@ async fn the_commands_point_to_once_and_name_the_runner_and_a_node_that_is_gone(
         outpost(api, &[&add[..], flags].concat()).await.stdout
     };
     assert!(add("hot", RISE, &[]).await.contains("with --once"));
-    assert!(add("tick", "SELECT 1 AS n FROM '$timer/1d'", &[]).await.contains("with --once"));
+    let tick = "SELECT 1 AS n FROM '$timer/1d'";
+    assert!(add("tick", tick, &[]).await.contains("it runs once in the cluster"));
+    assert!(add("ticks", tick, &["--on", "a,b"]).await.contains("with --once"));
     assert!(!add("copy", COPY, &[]).await.contains("--once"));
     assert!(!add("local", RISE, &["--on", "c"]).await.contains("--once"));
     add("all", COPY, &["--on", "c", "--cluster"]).await;
@@ -216,7 +205,7 @@ async fn add_once(nodes: &[Member], name: &str, sql: &str) {
 }
 
 /// Waits until one of these nodes runs the rule and the others follow it.
-async fn runner_among(nodes: &[Member], name: &str) -> usize {
+pub(super) async fn runner_among(nodes: &[Member], name: &str) -> usize {
     let mut runner = None;
     until("the nodes agree on a runner", async || {
         let mut all = Vec::new();
@@ -240,7 +229,7 @@ async fn evaluated(api: SocketAddr, name: &str, count: u64) {
 }
 
 /// A persistent subscriber of the results at one node, whose subscription the other node has.
-async fn subscriber(at: &Member, other: &Member) -> Client {
+pub(super) async fn subscriber(at: &Member, other: &Member) -> Client {
     let client = Client::connect(at.mqtt(), Options::v5("results").kept(3_600)).await;
     client.subscribe("out", 1).await;
     subscriber_is_known(at, other).await;
@@ -269,7 +258,7 @@ async fn forget(nodes: &[Member], name: &str) {
     }
 }
 
-async fn outpost(api: SocketAddr, args: &[&str]) -> Finished {
+pub(super) async fn outpost(api: SocketAddr, args: &[&str]) -> Finished {
     let mut outpost = command();
     outpost.args(args).args(["--url", &format!("http://{api}")]);
     finish(outpost).await

@@ -94,16 +94,12 @@ fn clients_cannot_forge_events_of_nodes_or_entries_of_rules() {
 #[test]
 fn roles_last_as_long_as_their_link_and_a_node_without_roles_lacks_rules() {
     let mut world = World::with(2, |_| {});
-    world.shard_mut(1).announce_roles(Bytes::from("first"));
     world.join();
     let seen = |world: &World, id| {
         let peer = &world.shard(0).nodes().peers[&id];
         (peer.roles.clone(), peer.lacks_rules)
     };
-    assert_eq!(seen(&world, SECOND), (Some("first".into()), false));
-    world.shard_mut(1).announce_roles(Bytes::from("second"));
-    world.sync();
-    assert_eq!(seen(&world, SECOND), (Some("second".into()), false));
+    assert_eq!(seen(&world, SECOND), (Some(Bytes::new()), false));
     world.crash(0);
     assert_eq!(seen(&world, SECOND), (None, false));
 
@@ -134,39 +130,6 @@ fn a_forwarded_entry_keeps_its_publisher_and_its_time_and_reaches_no_subscriber(
     assert_eq!((entry.client_id.as_deref(), entry.user.as_deref()), (Some("pump"), Some("ann")));
     assert_eq!((entry.wall_ms, entry.arrived_ms), (accepted_ms, Some(accepted_ms + 3_000)));
     assert_eq!(take(&mut world, 0), []);
-}
-
-#[test]
-fn entries_for_a_lost_node_are_read_from_its_outbox_and_do_not_reach_it_later() {
-    let mut world = two_feeds(|_| {});
-    send(&mut world, &["a", "b", "c"]);
-    world.cut_link();
-    forward(&mut world);
-    world.crash(0);
-    let (peer, entries) = world.shard_mut(0).stranded_entries(FEED, 2).unwrap().unwrap();
-    assert_eq!((peer, payloads(&entries).as_str()), (SECOND, "ab"));
-    world.shard_mut(0).ack_stranded(FEED, peer, entries[1].seq);
-    world.join();
-    assert_eq!(payloads(&take(&mut world, 1)), "c");
-    assert_eq!(world.shard(0).ledger().dropped_all(), 0);
-}
-
-#[test]
-fn a_lost_node_that_had_stored_a_stranded_entry_does_not_make_this_store_look_restored() {
-    let mut world = two_feeds(|_| {});
-    send(&mut world, &["a"]);
-    let [entry] = &take(&mut world, 0)[..] else { panic!("one entry") };
-    world.shard_mut(0).forward_entry(FEED, SECOND, entry);
-    world.pump();
-    world.sync_one(0);
-    world.cut_link();
-    assert_eq!(payloads(&take(&mut world, 1)), "a", "only its acknowledgement is lost");
-    let (peer, entries) = world.shard_mut(0).stranded_entries(FEED, 9).unwrap().unwrap();
-    world.shard_mut(0).ack_stranded(FEED, peer, entries[0].seq);
-    world.sync();
-    world.crash(0);
-    world.join();
-    assert!(!world.logs.iter().any(|line| line.contains("older copy")), "{:?}", world.logs);
 }
 
 #[test]

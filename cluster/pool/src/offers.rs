@@ -66,6 +66,10 @@ impl Pool {
         self.0.get(member).is_some_and(|offer| !offer.is_gone)
     }
 
+    pub fn members(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|(_, offer)| !offer.is_gone).map(|(name, _)| name.as_str())
+    }
+
     /// Brings the row of this member up to date, and ends those of members that are gone. `own` is `None` outside the pool.
     pub fn review(
         &self,

@@ -1,7 +1,7 @@
-//! The choice of the one node that runs a rule, or another job, for the whole cluster.
+//! The choice of the one node that runs a job.
 //!
-//! Each node announces its [`Role`] in each such rule to the nodes that it reaches, and takes its next role from their
-//! announcements. An announcement is valid only while its link lasts.
+//! Each node announces its [`Role`] to the nodes that it reaches, and takes its next role from their announcements. An announcement
+//! is valid only while its link lasts.
 //!
 //! ```text
 //!  Free ─ first in rank ─▶ Runs ─ drained, or a stronger runner appears ─▶ Free, Follows
@@ -17,6 +17,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Time that a node leaves to each node before it in the rank. That node may notice a loss later, or see another runner.
 const TURN_MS: u64 = 5_000;
+
+/// Time that a node which has just become able to run leaves to a better one. A new link makes both able at the same moment.
+const SETTLE_MS: u64 = 2_000;
 
 /// The part of one node in one rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -54,15 +57,15 @@ pub struct Part {
 pub struct Traits {
     #[n(0)]
     pub is_draining: bool,
-    /// The node has an address that other nodes dial. A site behind NAT has none.
+    /// The node has a state of its own, with which the job can begin.
     #[n(1)]
-    pub is_public: bool,
-    /// Links without a relay.
-    #[n(2)]
-    pub links: usize,
+    pub is_preferred: bool,
+    /// The node has the job's code, so it may be able to run soon.
+    #[cbor(skip)]
+    pub keeps: bool,
 }
 
-/// The roles of a node in all rules that run once.
+/// The roles of a node in its jobs. Release 0.3 sends this for its rules with `--once`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Announcement {
     #[n(0)]
@@ -93,6 +96,8 @@ pub struct Choice {
     part: Part,
     /// The start of the present wait, for an absent runner or for this node's turn.
     since_ms: u64,
+    /// The last time at which this node has become able to run.
+    able_since_ms: u64,
     has_candidate: bool,
 }
 
@@ -105,14 +110,6 @@ struct Member {
 }
 
 impl Announcement {
-    /// A node without such rules announces no bytes.
-    pub fn to_bytes(&self) -> Vec<u8> {
-        if self.parts.is_empty() {
-            return Vec::new();
-        }
-        minicbor::to_vec(self).expect("a vector takes all bytes")
-    }
-
     /// Unreadable bytes count as an announcement without rules.
     pub fn from_bytes(bytes: &[u8]) -> Self {
         minicbor::decode(bytes).unwrap_or_default()
@@ -124,7 +121,7 @@ impl Choice {
     pub fn new(rule: u64, has_state: bool, view: &View<'_>) -> Self {
         let role = if has_state { Role::Awaits(view.me.0) } else { Role::Free };
         let part = Part { role, may_run: false, copy: None };
-        Self { rule, part, since_ms: view.now_ms, has_candidate: true }
+        Self { rule, part, since_ms: view.now_ms, able_since_ms: view.now_ms, has_candidate: true }
     }
 
     pub fn part(&self) -> Part {
@@ -142,7 +139,9 @@ impl Choice {
 
     /// Takes the next role. Call it after each change of the view, and at least once a second.
     pub fn update(&mut self, may_run: bool, view: &View<'_>) {
-        self.part.may_run = may_run;
+        if !std::mem::replace(&mut self.part.may_run, may_run) {
+            self.able_since_ms = view.now_ms;
+        }
         let others = view.members(self.rule);
         let role = self.with_runner(&others, view).unwrap_or_else(|| self.without_runner(view));
         if role != self.part.role {
@@ -204,6 +203,10 @@ impl Choice {
             return false;
         }
         let rank = self.member(view).rank(self.rule);
+        let may_be_first = |other: &Member| other.traits.keeps && other.rank(self.rule) > rank;
+        if view.now_ms < self.able_since_ms + SETTLE_MS && others.iter().any(may_be_first) {
+            return false;
+        }
         let before_me =
             others.iter().filter(|other| other.part.may_run && other.rank(self.rule) > rank);
         // The runner may be a node that has not announced the rule yet, or that this node has not reached yet.
@@ -252,10 +255,10 @@ impl Member {
 
     /// The greatest takes a rule without a runner. The hash spreads the rules over equal nodes.
     fn rank(&self, rule: u64) -> impl Ord + use<> {
-        let Traits { is_draining, is_public, links } = self.traits;
+        let Traits { is_draining, is_preferred, .. } = self.traits;
         let has_state = self.part.role == Role::Awaits(self.id.0);
         let lot = xxh3_64_with_seed(&self.id.0.to_be_bytes(), rule);
-        (!is_draining, self.part.copy, has_state, is_public, links, lot, self.id)
+        (!is_draining, self.part.copy, has_state, is_preferred, lot, self.id)
     }
 
     /// Of two runners that meet, the greater stays.

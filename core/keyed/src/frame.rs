@@ -65,6 +65,14 @@ pub(crate) enum Body {
         #[n(0)]
         session: u64,
     },
+    /// From the runner to a source, if the work wants no repeated outputs: those of these entries are on the runner's disk.
+    #[n(7)]
+    Done {
+        #[n(0)]
+        handled: Marks,
+        #[n(1)]
+        open_from: u64,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -85,6 +93,8 @@ pub(crate) struct Stand {
     /// Released entries that its copy lacks.
     #[n(5)]
     pub lacks: u64,
+    #[n(6)]
+    pub is_preferred: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -118,6 +128,9 @@ pub struct Entry {
     pub is_repeat: bool,
     #[cbor(n(4), with = "minicbor::bytes")]
     pub body: Vec<u8>,
+    /// A branch that was dropped has stored the entry's outputs. This is its last [`open_from`](crate::Job::set_open_from).
+    #[n(5)]
+    pub done: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -188,6 +201,11 @@ pub struct Header {
 impl Header {
     pub fn epoch(&self) -> u64 {
         self.position.epoch
+    }
+
+    /// The node that has made the last commit.
+    pub fn runner(&self) -> NodeId {
+        NodeId(self.runner)
     }
 
     pub fn keepers(&self) -> impl Iterator<Item = NodeId> {

@@ -14,6 +14,8 @@ pub mod choice;
 mod frame;
 mod job;
 mod marks;
+mod origins;
+mod place;
 mod replica;
 mod rows;
 mod runner;
@@ -22,6 +24,8 @@ mod standing;
 
 pub use frame::{Entry, Frame, Header};
 pub use job::{Counts, Job, Start, Turn};
+pub use origins::Origins;
+pub use place::{Place, Seat};
 pub use replica::LOG_BYTES_MAX;
 pub use rows::{Change, MemoryRows, Row, Rows, Scoped, Unreadable, decode, encode, rows_of_job};
 pub use runner::Waiting;

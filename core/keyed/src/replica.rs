@@ -30,6 +30,9 @@ pub(crate) struct Record {
     /// The generations to delete. A copy that is being filled is the last one, so a restart deletes it too.
     #[n(3)]
     former: Vec<u32>,
+    /// The generation of the last copy that has lost against a state without some of its messages.
+    #[n(4)]
+    dropped: Option<u32>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -37,6 +40,8 @@ pub(crate) struct Replica {
     pub record: Record,
     /// The rows of this turn, by their keys within the job.
     pub writes: Vec<Change>,
+    /// The present copy becomes the dropped one when the new copy is whole.
+    pub spares_copy: bool,
     /// The header of the copy that is being filled.
     filling: Option<Header>,
     /// The size of each commit in the log, which ends with the last commit.
@@ -74,7 +79,15 @@ impl Replica {
     }
 
     pub fn state<'a>(&self, rows: &'a dyn Rows, job: &[u8]) -> Scoped<'a> {
-        Scoped::new(rows, [job, &state_prefix(self.record.generation)].concat())
+        Scoped::new(rows, self.state_prefix(job))
+    }
+
+    pub fn dropped<'a>(&self, rows: &'a dyn Rows, job: &[u8]) -> Option<Scoped<'a>> {
+        Some(Scoped::new(rows, [job, &state_prefix(self.record.dropped?)].concat()))
+    }
+
+    pub fn state_prefix(&self, job: &[u8]) -> Vec<u8> {
+        [job, &state_prefix(self.record.generation)].concat()
     }
 
     /// Begins an empty state, if there is none.
@@ -112,7 +125,11 @@ impl Replica {
         self.write_state(self.record.last_generation, update.rows);
         if update.has_last_rows {
             self.record.former.pop();
-            self.record.former.extend(self.header().map(|_| self.record.generation));
+            let mut former = self.header().map(|_| self.record.generation);
+            if self.spares_copy && former.is_some() {
+                former = std::mem::replace(&mut self.record.dropped, former);
+            }
+            self.record.former.extend(former);
             self.record.generation = self.record.last_generation;
             self.record.header = self.filling.take();
             self.log.clear();

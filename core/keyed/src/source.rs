@@ -44,6 +44,9 @@ pub(crate) struct Source {
     /// The last entry that a runner of another branch has got.
     #[n(6)]
     repeats_upto: u64,
+    /// The last entry whose outputs any runner has stored, and that runner's `open_from`.
+    #[n(7)]
+    done: Option<(u64, u64)>,
 }
 
 impl Source {
@@ -59,10 +62,23 @@ impl Source {
         for upto in [&mut self.sent_upto, &mut self.repeats_upto, &mut self.deleted_upto] {
             *upto = end.min(*upto);
         }
+        self.done = self.done.map(|(upto, open_from)| (end.min(upto), open_from));
     }
 
     pub fn released(&self) -> &Marks {
         &self.released
+    }
+
+    pub fn done_upto(&self) -> u64 {
+        self.done.map_or(0, |(upto, _)| upto)
+    }
+
+    /// A runner that still replays entries says nothing about the later ones.
+    pub fn handle_done(&mut self, handled: &Marks, open_from: u64) {
+        let upto = self.position(handled);
+        if upto >= self.done_upto() {
+            self.done = Some((upto, open_from));
+        }
     }
 
     /// The last entry of the feed that these marks cover.
@@ -95,7 +111,8 @@ impl Source {
         let entry = |Accepted { seq, age_ms, body }| {
             let life = self.lives.iter().rfind(|(_, from)| *from <= seq).or(self.lives.first());
             let life = life.map_or(0, |(life, _)| *life);
-            Entry { life, seq, age_ms, is_repeat: seq <= self.repeats_upto, body }
+            let done = self.done.filter(|(upto, _)| seq <= *upto).map(|(_, open_from)| open_from);
+            Entry { life, seq, age_ms, is_repeat: seq <= self.repeats_upto, body, done }
         };
         page.into_iter().map(entry).collect()
     }

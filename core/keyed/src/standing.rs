@@ -29,6 +29,8 @@ pub struct View {
     /// This node decides alone, whichever keepers its copy lists.
     pub is_alone: bool,
     pub is_draining: bool,
+    /// This node has a state of its own, with which the job can begin.
+    pub is_preferred: bool,
     /// The nodes that may have the code, also the absent ones.
     pub members: BTreeSet<NodeId>,
     /// The nodes that are known to have the code.

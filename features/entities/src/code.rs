@@ -1,12 +1,11 @@
 //! The seam to the program: the handler of a kind, and the effects of one step.
 
 use bytes::Bytes;
-use outpost_keyed::Needs;
+use outpost_keyed::{Needs, Place};
 use outpost_model::topic::{check_name, pattern_matches};
 
 use crate::letter::{Letter, Outcome, REPLY_LEVEL};
 use crate::pattern::Pattern;
-use crate::plan::Place;
 
 /// Bytes of the state of one key, which each step reads and writes whole. A step that leaves more fails
 /// (`outpost_entities_failed_total`).

@@ -59,6 +59,22 @@ pub fn read_key(rows: &dyn Rows, key: &str, now_ms: u64) -> Result<Option<KeyVie
     Ok(Table::new(rows).get(&rows::of_key(key))?.map(view))
 }
 
+/// The next keys behind `after`, in their order.
+pub fn read_keys(
+    rows: &dyn Rows,
+    after: Option<&str>,
+    limit: usize,
+    now_ms: u64,
+) -> Result<Vec<KeyView>, Unreadable> {
+    let prefix = rows::of_key("");
+    let from = after.map_or_default(|key| [rows::of_key(key), vec![0]].concat());
+    let mut keys = Vec::new();
+    for (row_key, _) in rows.scan(&prefix, &from, limit)? {
+        keys.extend(read_key(rows, &String::from_utf8_lossy(&row_key[prefix.len()..]), now_ms)?);
+    }
+    Ok(keys)
+}
+
 pub fn read_troubles(rows: &dyn Rows, limit: usize, now_ms: u64) -> Result<Troubles, Unreadable> {
     let summary = Summary::read(rows)?;
     let mut troubles = Troubles { summary, ..Troubles::default() };

@@ -40,7 +40,7 @@ impl KindJob {
         rows: &dyn Rows,
         start: Start,
     ) -> Result<Self, Unreadable> {
-        let job = Job::open(name, rows, start)?;
+        let job = Job::open(name, rows, start)?.keeping_dropped();
         Ok(Self { job, program, guard_key: guard::key_of(name), step: Arc::default(), run: None })
     }
 

@@ -26,9 +26,10 @@ pub use engine::{
     Order, PARKED_BYTES_MAX, PARKED_MESSAGES_MAX, Tally, Turn, Work,
 };
 pub use guard::{Guard, OpenStep};
-pub use inspect::{AsideView, KeyView, ReminderView, Troubles, read_key, read_troubles};
+pub use inspect::{AsideView, KeyView, ReminderView, Troubles, read_key, read_keys, read_troubles};
 pub use kind_job::{KindJob, Round};
 pub use letter::{ASK_PROPERTY, Letter, OUTCOME_PROPERTY, Outcome, REPLY_LEVEL};
+pub use outpost_keyed::{Place, Seat};
 pub use pattern::Pattern;
-pub use plan::{KIND_ROWS, Offered, Offers, Place, Plan, Seat};
+pub use plan::{KIND_ROWS, Offered, Offers, Plan};
 pub use rows::Summary;

@@ -3,34 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
-use outpost_keyed::{decode, encode};
+use outpost_keyed::{Place, Seat, decode, encode};
 use outpost_model::NodeId;
 
 use crate::code::Program;
 
 /// The prefix of the rows in the registry. The name of a member follows.
 pub const KIND_ROWS: &str = "kinds/";
-
-/// The nodes that act as one for a kind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
-    /// Each node with the program has entities of its own, for the messages that it accepts.
-    EachNode,
-    /// The members with `cluster.advertise` share the entities. Any other node with the program has its own.
-    Pool,
-    /// Like `Pool`, and the other members send their messages to the pool too. A leaf still has its own entities.
-    Cluster,
-}
-
-/// The part of a node in the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Seat {
-    Lone,
-    Leaf,
-    /// A member without `cluster.advertise`.
-    Site,
-    Pool,
-}
 
 /// A kind in the row of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -5,8 +5,9 @@ use std::fmt::Write as _;
 use clap::{Args, Subcommand};
 use outpost_api::Route as _;
 use outpost_api::features::entities::{
-    self as answers, DiscardAside, EntityKey, EntitySelection, GetEntity, KindFigures, KindStatus,
-    ListKinds, ListParked, ParkedList, RemoveEntity, RemoveKind, RetryParked,
+    self as answers, DiscardAside, DroppedPage, EntityKey, EntitySelection, GetEntity, KindFigures,
+    KindStatus, ListDropped, ListKinds, ListParked, ParkedList, RemoveEntity, RemoveKind,
+    RetryParked,
 };
 use outpost_model::counted;
 use outpost_problems::words::duration;
@@ -56,6 +57,9 @@ enum Verb {
         #[arg(long)]
         json: bool,
     },
+    /// Print the state that this member has given up for another one, one JSON object for each key
+    #[command(after_help = "Example:\n  outpost entity dropped twin > twin.jsonl")]
+    Dropped(Kind),
     /// Try parked messages, failing reminders and messages that are set aside again
     #[command(
         after_help = "Example:\n  outpost entity retry twin\n  outpost entity retry twin pump-3"
@@ -131,6 +135,7 @@ impl Entity {
                 let reply = kind.asked.api().fetch(ListParked::call().at(&kind.name))?;
                 if json { format!("{:#}\n", reply.json) } else { parked(&reply.read()?) }
             }
+            Verb::Dropped(kind) => return print_dropped(&kind),
             Verb::Retry(Selection { kind, key }) => {
                 let call = RetryParked::call().at(&kind.name).query(&EntitySelection { key });
                 format!(
@@ -164,6 +169,21 @@ impl Entity {
 fn confirm(yes: bool, what: &str) -> Result<(), Failure> {
     let is_sure = yes || output::confirmed(&format!("Delete {}?", what.trim_end()), "--yes")?;
     is_sure.then_some(()).ok_or_else(|| Failure::new("nothing was deleted"))
+}
+
+fn print_dropped(kind: &Kind) -> Result<(), Failure> {
+    let mut after = None;
+    loop {
+        let call = ListDropped::call().at(&kind.name).query(&DroppedPage { after, limit: None });
+        let page = kind.asked.api().call(call)?;
+        for entity in &page.entities {
+            output::print(&format!("{}\n", outpost_api::to_json(entity)))?;
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 fn kinds(kinds: &[KindStatus]) -> String {

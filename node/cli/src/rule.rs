@@ -29,7 +29,7 @@ pub struct Rule {
 enum Verb {
     /// Add a rule on all members, or on sites
     #[command(
-        after_help = "Example:\n  outpost rule add hot --sql \"SELECT temp FROM 'plant/+' WHERE temp > 35\" --publish 'alarm/${topic(2)}'\n  outpost rule add hot hot.json\n  outpost rule add tick --once --sql \"SELECT timestamp FROM '$timer/1m'\" --dialect aws --publish tick"
+        after_help = "Example:\n  outpost rule add hot --sql \"SELECT temp FROM 'plant/+' WHERE temp > 35\" --publish 'alarm/${topic(2)}'\n  outpost rule add hot hot.json\n  outpost rule add tick --sql \"SELECT timestamp FROM '$timer/1m'\" --dialect aws --publish tick"
     )]
     Add(Box<Edit>),
     /// Add a rule, or change it while it runs; parts that are not given stay

@@ -108,7 +108,8 @@ impl Builder {
         all.push(Arc::new(features::sinks::SinkFeature::new(node)?));
         #[cfg(feature = "sinks")]
         all.push(Arc::new(features::sinks::SourceFeature::new(node)?));
-        all.push(Arc::new(features::entities::EntityFeature::new(node, &hooks.kinds)));
+        let job_links = Arc::default();
+        all.push(Arc::new(features::entities::EntityFeature::new(node, &hooks.kinds, &job_links)));
         all.push(Arc::new(features::pool::PoolFeature::new(node)));
         all.push(features::copy::CopyFeature::of_node(node));
         all.push(Arc::new(features::tracing::Exporter::new(node)));
@@ -131,7 +132,12 @@ impl Builder {
             let wired = features::hardware::wired_devices;
             #[cfg(not(feature = "hardware"))]
             let wired: crate::feature::WiredDevices = |_| Vec::new();
-            all.push(Arc::new(RuleFeature::new(node, &modules, wired, Arc::clone(&plant))));
+            all.push(Arc::new(RuleFeature::new(
+                node,
+                &modules,
+                (wired, Arc::clone(&plant)),
+                &job_links,
+            )));
             all.push(Arc::new(modules));
         }
         #[cfg(feature = "firmware")]

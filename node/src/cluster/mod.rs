@@ -3,6 +3,7 @@
 pub mod departures;
 pub mod eviction;
 pub(crate) mod fetched;
+pub(crate) mod jobs;
 pub(crate) mod leaves;
 pub mod links;
 pub mod peers;

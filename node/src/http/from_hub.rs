@@ -23,7 +23,7 @@ use crate::cluster::queries::{ANSWER_BYTES_MAX, PEER_QUERIES_MAX, Responder};
 pub(crate) const SUBJECT: &str = "request";
 
 /// The routes that a leaf serves for its hub. None of them changes keys, people or rules, or publishes.
-const SERVED: [(&str, &str); 42] = [
+const SERVED: [(&str, &str); 44] = [
     ("GET", "/healthz"),
     ("GET", "/api/v1/problems"),
     ("GET", "/api/v1/stats"),
@@ -33,12 +33,14 @@ const SERVED: [(&str, &str); 42] = [
     ("GET", "/api/v1/client/queue"),
     ("GET", "/api/v1/client/queue/messages"),
     ("POST", "/api/v1/client/queue/drain"),
+    ("POST", "/api/v1/client/queue/retry"),
     ("GET", "/api/v1/actors"),
     ("GET", "/api/v1/rules"),
     ("GET", "/api/v1/entities"),
     ("DELETE", "/api/v1/entities/{kind}"),
     ("GET", "/api/v1/entities/{kind}/key"),
     ("DELETE", "/api/v1/entities/{kind}/key"),
+    ("GET", "/api/v1/entities/{kind}/dropped"),
     ("GET", "/api/v1/entities/{kind}/parked"),
     ("DELETE", "/api/v1/entities/{kind}/parked"),
     ("POST", "/api/v1/entities/{kind}/parked/retry"),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use outpost::{Node, Place};
 use outpost_node::config::Config;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     COUNTER, LIMIT, Order, Program, assert_sums, file_of, has_problem, kind_at, problems_at,
@@ -13,6 +13,7 @@ use super::{
 use crate::clusters::messages::{Site, start};
 use crate::support::client::{Client, Options};
 use crate::support::leaves::cluster;
+use crate::support::outpost::outpost;
 use crate::support::{http, until};
 
 #[e2e]
@@ -156,6 +157,36 @@ async fn the_state_at_a_member_that_was_rolled_back_is_neither_replaced_nor_left
     assert_sums(&[at_b], &sums).await;
     first.stop().await;
     second.stop().await;
+}
+
+#[e2e]
+async fn of_two_states_that_meet_the_smaller_one_is_kept_for_export() {
+    let site = Site::new();
+    let [a, b, _] = configs(&site);
+    for (config, keys) in [(&a, 50), (&b, 40)] {
+        let alone = Config { cluster: None, ..config.clone() };
+        let node = Node::builder().file(file_of(&alone)).entities(COUNTER).start().await.unwrap();
+        for key in 0..keys {
+            node.client()
+                .ask(COUNTER, &format!("{key:02}"), &Order::Add(keys), LIMIT)
+                .await
+                .unwrap();
+        }
+        node.stop().await;
+    }
+    let members = start_all(&[a, b]).await;
+    has_problem(members[0].http, "lacks the effects of 40 messages").await;
+    let mut lines = Vec::new();
+    until("the export", async || {
+        let url = format!("http://{}", members[1].http);
+        let printed = outpost(&["entity", "dropped", "counter", "--url", &url]).await.stdout;
+        lines = printed.lines().map(|it| serde_json::from_str::<Value>(it).unwrap()).collect();
+        !lines.is_empty()
+    })
+    .await;
+    let found: Vec<_> = lines.iter().map(|it| json!([it["key"], it["state"]["sum"]])).collect();
+    assert_eq!(found, (0..40).map(|key| json!([format!("{key:02}"), 40])).collect::<Vec<_>>());
+    assert_eq!(super::state_at(members[1].http, "00").await["sum"], 50);
 }
 
 /// Members a, b and c, which wait 2 s for an absent runner.

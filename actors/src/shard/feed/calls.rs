@@ -52,6 +52,27 @@ impl Shard {
         })
     }
 
+    /// Like [`Shard::read_feed`], and tells whether the feed has no further synced entry.
+    pub fn read_page(
+        &mut self,
+        name: &str,
+        after: u64,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<(Vec<FeedEntry>, bool), FeedError> {
+        let entries = self.read_feed(name, after, count_max, bytes_max)?;
+        let bytes: usize = entries.iter().map(|entry| entry.message.cost_bytes()).sum();
+        let is_all = entries.len() < count_max && bytes < bytes_max;
+        Ok((entries, is_all))
+    }
+
+    /// Whether a feed has used half of its room.
+    pub fn is_feed_short(&self, name: &str) -> bool {
+        self.queue(&format!("{FEED_CLIENTS}{name}")).is_some_and(|it| {
+            it.queued > it.messages_limit / 2 || it.queued_bytes > it.bytes_limit / 2
+        })
+    }
+
     /// The feeds whose name begins with `prefix`.
     pub fn feeds(&self, prefix: &str) -> Vec<FeedView> {
         let view = |(session, feed): (&SessionId, &Feed)| {
@@ -117,16 +138,6 @@ impl Shard {
         self.feeds.make_feed(session, record, &mut self.sessions);
         self.session_rows().write_session(session, None);
         session
-    }
-
-    /// Up to `count_max` entries of a feed that wait in the outbox of one absent peer, in order. They are older than the entries
-    /// that are still in the feed.
-    pub fn stranded_entries(
-        &mut self,
-        feed: &str,
-        count_max: usize,
-    ) -> Result<Option<(NodeId, Vec<FeedEntry>)>, FeedError> {
-        self.outboxes().stranded_entries(feed, count_max)
     }
 
     /// At a leaf: queues the events about the devices of the share, in the batch of this turn.
@@ -196,11 +207,6 @@ impl Shard {
     /// Whether a peer is reachable, and its outbox is short and far from its limit.
     pub fn may_forward(&self, to: NodeId) -> bool {
         self.peers.may_forward(to)
-    }
-
-    /// Deletes the stranded entries up to and including `seq`, in the batch of this turn.
-    pub fn ack_stranded(&mut self, feed: &str, peer: NodeId, seq: u64) {
-        self.outboxes().ack_stranded(feed, peer, seq);
     }
 
     /// The reason why a reader that can wait should not publish a QoS 1 message on this topic now. With `spares_all`, a

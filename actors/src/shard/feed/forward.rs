@@ -2,7 +2,6 @@
 //!
 //! ```text
 //!  feed ─ forward_entry ─▶ outbox of the peer ─ link ─▶ receive_entry ─▶ feed of the peer
-//!                             └─ the peer is lost: stranded_entries
 //! ```
 //! An entry travels as the payload of a message below `$CONTROL`, where no client publishes or subscribes. The entry keeps its
 //! publisher, its lineage and its time.
@@ -24,7 +23,7 @@ use crate::record;
 use crate::reserved::is_job_notification;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::diagnostics::sys_topics::is_sys;
-use crate::shard::{Clocks, Feeds, Outboxes, Peers, Sessions, Shard, ShardConfig};
+use crate::shard::{Clocks, Feeds, Peers, Sessions, Shard, ShardConfig};
 
 /// The name of the feed follows.
 const TOPICS: &str = "$CONTROL/";
@@ -109,30 +108,6 @@ impl Shard {
     }
 }
 
-impl Outboxes<'_> {
-    pub(crate) fn stranded_entries(
-        &mut self,
-        feed: &str,
-        count_max: usize,
-    ) -> Result<Option<(NodeId, Vec<FeedEntry>)>, FeedError> {
-        let absent = self.peers.iter().filter(|(_, peer)| !peer.is_up()).map(|(id, _)| id);
-        for id in absent.collect::<Vec<_>>() {
-            let parcels = self.owed_on(id, TopicId::of(&topic_of(feed)), count_max);
-            let parcels = parcels.map_err(|_| FeedError::Unreadable)?;
-            let entries: Vec<_> =
-                parcels.iter().filter_map(|parcel| unpack(parcel, self.clocks)).collect();
-            if !entries.is_empty() {
-                return Ok(Some((id, entries)));
-            }
-        }
-        Ok(None)
-    }
-
-    pub(crate) fn ack_stranded(&mut self, feed: &str, peer: NodeId, seq: u64) {
-        self.settle_owed_on(peer, TopicId::of(&topic_of(feed)), seq);
-    }
-}
-
 impl Peers {
     pub(crate) fn may_forward(&self, to: NodeId) -> bool {
         let peer = self.get(to).filter(|peer| peer.is_up() && !peer.has_tail());
@@ -203,7 +178,7 @@ impl Shard {
         for feed in feeds.cloned().collect::<Vec<_>>() {
             let topic = TopicId::of(&topic_of(&feed));
             // Unreadable entries stay in the outbox, and are counted when it is dropped.
-            for parcel in self.outboxes().owed_on(peer, topic, usize::MAX).unwrap_or_default() {
+            for parcel in self.outboxes().owed_on(peer, topic).unwrap_or_default() {
                 self.receive_entry(&parcel);
                 self.outboxes().settle_owed_on(peer, topic, parcel.id.seq);
             }

@@ -25,6 +25,12 @@ routes! {
         answer: EntityCount,
         errors: [404, 409],
     }
+    /// List the keys of this node's copy that another state has replaced, although that state lacks some of its messages.
+    ListDropped = GET "/api/v1/entities/{kind}/dropped" for Operator {
+        query: DroppedPage,
+        answer: DroppedList,
+        errors: [404],
+    }
     /// List the first keys with a failure, and the oldest messages that are set aside.
     ListParked = GET "/api/v1/entities/{kind}/parked" for Operator {
         answer: ParkedList,
@@ -48,6 +54,13 @@ queries! {
     pub struct EntityKey {
         /// Left out for a singleton.
         pub key: Option<String>,
+    }
+
+    pub struct DroppedPage {
+        /// The `next` of the page before.
+        pub after: Option<String>,
+        /// 1 to 32. Left out: 32.
+        pub limit: Option<usize>,
     }
 
     pub struct EntitySelection {
@@ -101,6 +114,13 @@ answers! {
         /// The reason why a message is parked, or a reminder fails.
         pub cause: Option<String>,
         pub failures: u32,
+    }
+
+    pub struct DroppedList {
+        /// In the order of their keys.
+        pub entities: Vec<Entity>,
+        /// The `after` of the next page, which may be empty.
+        pub next: Option<String>,
     }
 
     pub struct EntityReminder {

@@ -138,6 +138,9 @@ foreign! {
         /// One node runs the rule for the messages of all nodes.
         #[serde(default)]
         pub once: bool,
+        /// Each node has its own state and timers, for the messages that it accepts.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub each_node: bool,
     }
 
     /// An action has exactly one of these fields.
@@ -224,7 +227,10 @@ answers! {
         pub state: String,
         /// The reason why the rule does not run.
         pub cause: Option<String>,
-        /// The node that runs a rule with `once`.
+        /// One node runs the rule for this node and others.
+        #[serde(default)]
+        pub shared: bool,
+        /// The node that runs such a rule now.
         pub runner: Option<String>,
         /// The rule's nodes that cannot be reached.
         pub absent_nodes: Vec<String>,

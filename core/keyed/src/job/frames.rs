@@ -34,6 +34,11 @@ impl Job {
                 self.handle_stand(peer, Peer { stand, released, lists_me: lists_you }, is_new);
             }
             Body::Pull(pull) => _ = self.pulls.insert(peer, (pull, false)),
+            Body::Done { handled, open_from } => {
+                self.source.handle_done(&handled, open_from);
+                // Otherwise a release follows soon, and writes the row.
+                self.is_head_changed |= self.pulls.get(&peer).is_some_and(|(it, _)| it.is_held);
+            }
             Body::Release(marks) => self.handle_release(&marks),
             Body::Entries { term, entries, is_all } => {
                 let header = self.replica.header().filter(|it| it.position.term == term);
@@ -115,6 +120,10 @@ impl Job {
             self.replica.abandon_fill();
             self.following.iter_mut().for_each(|it| it.session = None);
             return;
+        }
+        if let Some(base) = update.base.as_ref().filter(|_| self.keeps_dropped) {
+            let has_new_loss = facts.header.is_some_and(|own| own.loss != base.loss);
+            self.replica.spares_copy = has_new_loss || facts.lacks(Some(base)) > 0;
         }
         let time_ms = update.time_ms;
         match self.replica.apply(update) {

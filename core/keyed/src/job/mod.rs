@@ -99,6 +99,7 @@ pub struct Job {
     stand: Option<Stand>,
     frames: Vec<(NodeId, Body)>,
     released: Option<u64>,
+    keeps_dropped: bool,
     is_header_changed: bool,
     is_head_changed: bool,
     counts: Counts,
@@ -161,6 +162,7 @@ impl Job {
             stand: None,
             frames: Vec::new(),
             released: None,
+            keeps_dropped: false,
             is_header_changed: false,
             is_head_changed: true,
             counts: Counts::default(),
@@ -185,6 +187,21 @@ impl Job {
         self.replica.state(rows, &self.prefix)
     }
 
+    /// Keeps a copy that is replaced by a state which lacks messages, until the next such copy.
+    #[must_use]
+    pub fn keeping_dropped(self) -> Self {
+        Self { keeps_dropped: true, ..self }
+    }
+
+    pub fn dropped<'a>(&self, rows: &'a dyn Rows) -> Option<Scoped<'a>> {
+        self.replica.dropped(rows, &self.prefix)
+    }
+
+    /// The beginning of the keys of this node's copy in the store.
+    pub fn state_prefix(&self) -> Vec<u8> {
+        self.replica.state_prefix(&self.prefix)
+    }
+
     /// Whether this node's copy lists no other keeper.
     pub fn is_sole_keeper(&self) -> bool {
         self.header().is_some_and(|header| header.keepers().eq([self.me]))
@@ -193,6 +210,16 @@ impl Job {
     /// Whether a linked node takes part in the job.
     pub fn has_peer(&self, peer: NodeId) -> bool {
         self.peers.contains_key(&peer)
+    }
+
+    /// Whether such a node may run the job.
+    pub fn keeps_at(&self, peer: NodeId) -> Option<bool> {
+        self.peers.get(&peer).map(|peer| peer.stand.keeps)
+    }
+
+    /// The last entry of this node's feed whose outputs a runner has stored.
+    pub fn done_upto(&self) -> u64 {
+        self.source.done_upto()
     }
 
     /// The job's time. It counts milliseconds across restarts and takeovers, never goes back, and ignores any setting of a clock.
@@ -269,6 +296,16 @@ impl Job {
     pub fn peek_entry(&self) -> Option<Waiting<'_>> {
         self.working_term()?;
         self.runner.as_ref()?.peek()
+    }
+
+    /// The sources that have more entries than they have sent.
+    pub fn sources_with_backlog(&self) -> impl Iterator<Item = NodeId> {
+        self.runner.iter().flat_map(Runner::sources_with_backlog)
+    }
+
+    /// The handled entries owe no output that is due before this time. A branch that replays them finds it in [`Entry::done`](crate::Entry).
+    pub fn set_open_from(&mut self, open_from: u64) {
+        self.runner.iter_mut().for_each(|runner| runner.open_from = Some(open_from));
     }
 
     /// The entry of [`Job::peek_entry`] is handled.

@@ -65,6 +65,7 @@ impl Job {
             is_keeper: is_keeper || self.runner.is_some(),
             term: if is_following { 0 } else { self.replica.position().term },
             lacks: if self.runner.is_some() { 0 } else { lacks },
+            is_preferred: view.is_preferred,
         });
     }
 
@@ -97,10 +98,10 @@ impl Job {
     /// Returns this node's part, and whether no reachable node may run the job.
     fn choose(&mut self, may_run: bool, is_draining: bool, view: &View) -> (Part, bool) {
         let number = self.number();
-        let traits = |is_draining| Traits { is_draining, ..Traits::default() };
         let announced = |(id, Peer { stand, .. }): (&NodeId, &Peer)| {
             let parts = [(number, stand.part)].into();
-            (*id, Some(Announcement { traits: traits(stand.is_draining), parts }))
+            let Stand { is_draining, is_preferred, keeps, .. } = *stand;
+            (*id, Some(Announcement { traits: Traits { is_draining, is_preferred, keeps }, parts }))
         };
         let listed = self.header().into_iter().flat_map(Header::keepers);
         let expected = listed.chain(view.holders.iter().copied());
@@ -109,7 +110,7 @@ impl Job {
         peers.extend(self.peers.iter().map(announced));
         let view = choice::View {
             me: self.me,
-            traits: traits(is_draining),
+            traits: Traits { is_draining, is_preferred: view.is_preferred, keeps: view.keeps },
             peers: &peers,
             started_ms: self.started_ms,
             takeover_ms: view.takeover_ms,

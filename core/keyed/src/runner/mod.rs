@@ -3,7 +3,6 @@
 mod followers;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound::{Excluded, Unbounded};
 
 use outpost_model::NodeId;
 
@@ -31,12 +30,12 @@ pub(crate) struct Runner {
     pub stored_term: u64,
     /// The monotonic time since which the runner hands over.
     pub yields_since_ms: Option<u64>,
+    /// `None`: the sources do not learn which entries are done.
+    pub open_from: Option<u64>,
     continues: Option<u64>,
     /// `None` once the backlogs are handled.
     catching_up_until_ms: Option<u64>,
     inboxes: BTreeMap<NodeId, Inbox>,
-    /// The source whose entries come next. It changes when they are used up.
-    turn: NodeId,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -45,7 +44,10 @@ struct Inbox {
     entries: VecDeque<(u64, Entry)>,
     is_asked: bool,
     is_all: bool,
+    /// The last answer has left entries in the feed.
+    has_more: bool,
     released: Marks,
+    done: Option<(Marks, u64)>,
 }
 
 impl Runner {
@@ -54,10 +56,10 @@ impl Runner {
             followers: Followers::default(),
             stored_term,
             yields_since_ms: None,
+            open_from: None,
             continues,
             catching_up_until_ms: Some(now_ms + CATCH_UP_MS),
             inboxes: BTreeMap::new(),
-            turn: NodeId(0),
         }
     }
 
@@ -86,27 +88,31 @@ impl Runner {
         inbox.entries.extend(new.map(|entry| (time_ms.saturating_sub(entry.age_ms), entry)));
         inbox.is_asked = false;
         inbox.is_all = is_all;
+        inbox.has_more = !is_all;
     }
 
+    /// The oldest entry. A young run waits for the next page of each source, so that their backlogs keep the order of their times.
     pub fn peek(&self) -> Option<Waiting<'_>> {
-        let mut inboxes = self.inboxes.range(self.turn..).chain(self.inboxes.range(..self.turn));
-        inboxes.find_map(|(source, inbox)| {
+        let lacks_page = |inbox: &Inbox| inbox.entries.is_empty() && !inbox.is_all;
+        if self.is_catching_up() && self.inboxes.values().any(lacks_page) {
+            return None;
+        }
+        let first = self.inboxes.iter().filter_map(|(source, inbox)| {
             let (accepted_ms, entry) = inbox.entries.front()?;
             Some(Waiting { source: *source, accepted_ms: *accepted_ms, entry })
-        })
+        });
+        first.min_by_key(|waiting| waiting.accepted_ms)
     }
 
     /// Moves the marks past the entry of [`Self::peek`].
     pub fn take(&mut self, header: &mut Header) {
         let Some(Waiting { source, entry, .. }) = self.peek() else { return };
         header.marks.entry(source.0).or_default().advance(entry.life, entry.seq);
-        let entries = &mut self.inboxes.get_mut(&source).expect("it has the entry").entries;
-        entries.pop_front();
-        self.turn = if entries.is_empty() {
-            self.inboxes.range((Excluded(source), Unbounded)).next().map_or(NodeId(0), |it| *it.0)
-        } else {
-            source
-        };
+        self.inboxes.get_mut(&source).expect("it has the entry").entries.pop_front();
+    }
+
+    pub fn sources_with_backlog(&self) -> impl Iterator<Item = NodeId> {
+        self.inboxes.iter().filter(|(_, inbox)| inbox.has_more).map(|(source, _)| *source)
     }
 
     pub fn is_catching_up(&self) -> bool {
@@ -120,7 +126,7 @@ impl Runner {
         self.catching_up_until_ms.take_if(|until_ms| is_done || *until_ms <= now_ms);
     }
 
-    /// The release and the question that are due for a source.
+    /// The news and the question that are due for a source.
     pub fn frames_for(
         &mut self,
         source: NodeId,
@@ -133,6 +139,11 @@ impl Runner {
             inbox.released = stable.clone();
             Body::Release(stable.clone())
         });
+        let done = self.open_from.map(|open_from| (header.marks_of(source).clone(), open_from));
+        let done = done.filter(|done| inbox.done.as_ref() != Some(done)).map(|done| {
+            inbox.done = Some(done.clone());
+            Body::Done { handled: done.0, open_from: done.1 }
+        });
         let pull = (inbox.entries.is_empty() && !inbox.is_asked).then(|| {
             inbox.is_asked = true;
             Body::Pull(Pull {
@@ -143,6 +154,6 @@ impl Runner {
                 is_held,
             })
         });
-        release.into_iter().chain(pull)
+        [done, release, pull].into_iter().flatten()
     }
 }

@@ -11,12 +11,12 @@ const TAKEOVER_MS: u64 = 10_000;
 const STEP_MS: u64 = 100;
 
 #[test]
-fn one_node_takes_a_new_rule_at_once_and_a_site_is_the_last_choice() {
-    for cloud in 0..4 {
+fn one_node_takes_a_new_rule_at_once_and_the_preferred_one_is_the_first_choice() {
+    for first in 0..4 {
         let mut cluster = Cluster::new(4);
-        cluster.nodes[cloud].traits.is_public = true;
+        cluster.nodes[first].traits.is_preferred = true;
         cluster.pass(3 * STEP_MS);
-        assert_eq!(cluster.runners(), [cloud]);
+        assert_eq!(cluster.runners(), [first]);
         assert_eq!(cluster.takeovers, 1);
     }
 }
@@ -29,7 +29,7 @@ fn a_runner_that_restarts_in_time_keeps_the_rule_while_a_site_is_away() {
     cluster.stop(runner);
     cluster.pass(TAKEOVER_MS - 1_000);
     assert_eq!(cluster.runners(), [0; 0]);
-    cluster.nodes[(runner + 2) % 4].traits.is_public = true;
+    cluster.nodes[(runner + 2) % 4].traits.is_preferred = true;
     cluster.start(runner);
     cluster.pass(3 * STEP_MS);
     assert_eq!(cluster.runners(), [runner]);
@@ -98,7 +98,7 @@ fn each_side_of_a_cut_has_a_runner_and_the_larger_side_keeps_its_own() {
 fn after_a_restart_of_all_nodes_the_node_with_the_state_runs_the_rule() {
     let (mut cluster, runner) = Cluster::running(3);
     (0..3).for_each(|node| cluster.stop(node));
-    cluster.nodes[(runner + 1) % 3].traits.is_public = true;
+    cluster.nodes[(runner + 1) % 3].traits.is_preferred = true;
     for node in [runner + 1, runner + 2, runner] {
         cluster.start(node % 3);
         cluster.pass(3_000);
@@ -110,7 +110,7 @@ fn after_a_restart_of_all_nodes_the_node_with_the_state_runs_the_rule() {
 fn an_announcement_survives_its_encoding_and_other_bytes_are_no_announcement() {
     let (cluster, runner) = Cluster::running(2);
     let announcement = cluster.nodes[runner].announcement();
-    assert_eq!(Announcement::from_bytes(&announcement.to_bytes()), announcement);
+    assert_eq!(Announcement::from_bytes(&outpost_keyed::encode(&announcement)), announcement);
     assert_eq!(Announcement::from_bytes(b"\xff\x00"), Announcement::default());
 }
 

@@ -40,6 +40,7 @@ pub struct Node {
 pub struct Output {
     pub id: u32,
     pub is_repeat: bool,
+    pub is_done: bool,
     pub epoch: u64,
 }
 
@@ -203,10 +204,12 @@ impl Cluster {
             self.outputs.push(Output {
                 id: u32::from_be_bytes(body[..].try_into().unwrap()),
                 is_repeat: waiting.entry.is_repeat,
+                is_done: waiting.entry.done.is_some(),
                 epoch: job.header().unwrap().epoch(),
             });
             job.take_entry();
         }
+        job.set_open_from(0);
         let turn = job.end_turn(&view, changes);
         let is_busy = !turn.is_empty() || job.poll_read() != read_before;
         disk.rows.apply(turn.writes);
@@ -269,6 +272,9 @@ impl Cluster {
         let header = self.job(runner).header().unwrap();
         check(header.loss.is_none(), "a loss is reported")?;
         check(self.outputs.iter().all(|it| it.epoch <= header.epoch()), "a fence would hold")?;
+        let mut sent = BTreeSet::new();
+        let is_true = |output: &Output| !(sent.insert(output.id) && output.is_done);
+        check(self.outputs.iter().all(is_true), "a message is done without an output")?;
         let mut first = BTreeSet::new();
         let mut unmarked = self.outputs.iter().filter(|output| !output.is_repeat);
         check(unmarked.all(|output| first.insert(output.id)), "a repeat is not marked")
@@ -286,6 +292,7 @@ impl Cluster {
         };
         let own = &self.nodes[node];
         View {
+            is_preferred: false,
             keeps: own.keeps,
             needs: self.needs,
             is_draining: own.is_draining,

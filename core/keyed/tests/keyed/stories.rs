@@ -14,6 +14,35 @@ fn a_lone_keeper_releases_in_the_batch_of_its_commit_and_has_no_log() {
 }
 
 #[test]
+fn keepers_that_become_able_at_the_same_moment_begin_one_run() {
+    let mut cluster = Cluster::new(3);
+    (0..3).for_each(|node| cluster.start(node));
+    let run = |cluster: &mut Cluster| {
+        while cluster.hop() {
+            assert!(cluster.runners().len() <= 1, "{:?}", cluster.runners());
+        }
+        assert_eq!(cluster.runners().len(), 1);
+    };
+    run(&mut cluster);
+    (0..3).for_each(|node| cluster.cut(node));
+    cluster.pass(2 * TAKEOVER_MS);
+    cluster.heal();
+    run(&mut cluster);
+}
+
+#[test]
+fn the_messages_of_a_dropped_branch_come_again_as_done() {
+    let mut cluster = Cluster::running(2, Needs::Half);
+    cluster.cut(0);
+    cluster.pass(2 * TAKEOVER_MS);
+    (0..6).for_each(|number| cluster.publish(number % 2));
+    cluster.settle();
+    assert_eq!(cluster.check_end(), Ok(()));
+    let count = |is_done| cluster.outputs.iter().filter(|it| it.is_done == is_done).count();
+    assert_eq!([false, true].map(count), [6, 3]);
+}
+
+#[test]
 fn the_needs_decide_which_sides_of_a_cut_run() {
     let runners = |count, needs| {
         let mut cluster = Cluster::running(count, needs);

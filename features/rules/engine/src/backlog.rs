@@ -84,6 +84,11 @@ impl Progress {
         sender.reached_ms = wall_ms.saturating_sub(TRANSIT_MS);
     }
 
+    /// A member has more entries than it has sent.
+    pub fn handle_backlog(&mut self, node: u64, now_ms: u64) {
+        self.0.entry(node).or_default().behind_until_ms = now_ms + QUIET_MS;
+    }
+
     pub fn follow_step(&mut self, by_ms: i64) {
         for sender in self.0.values_mut() {
             sender.reached_ms = sender.reached_ms.saturating_add_signed(by_ms);

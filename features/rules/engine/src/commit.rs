@@ -28,14 +28,20 @@ pub struct Commit {
     pub(crate) outputs: Vec<(Arc<str>, ResultOrigin, Output)>,
     /// Messages that return from aside to a feed.
     pub(crate) retries: Vec<(Arc<str>, Sample)>,
-    /// Entries for the node that runs their rule.
+    /// Entries for a member of release 0.3 that runs their rule.
     pub(crate) forwards: Vec<(Arc<str>, NodeId, FeedEntry)>,
-    /// Cursors of the entries that waited for a lost runner.
-    pub(crate) stranded: Vec<(Arc<str>, NodeId, u64)>,
-    /// The new roles of this node in the rules that run once.
-    pub(crate) roles: Option<Bytes>,
+    pub(crate) frames: Vec<Frame>,
     /// A rule could not read its state, so nothing of this commit may be used.
     pub(crate) failure: Option<Unreadable>,
+}
+
+/// Bytes for another member, or from it. Without bytes, the frame says that the sender's job has stopped.
+#[derive(Debug, Clone)]
+pub struct Frame {
+    pub peer: NodeId,
+    /// It begins with [`FRAME_NAMES`](crate::FRAME_NAMES).
+    pub name: Arc<str>,
+    pub bytes: Bytes,
 }
 
 /// The outcome of a commit, by the feed of each rule.
@@ -56,9 +62,12 @@ impl Commit {
             && self.cleared.is_empty()
             && self.rows.is_empty()
             && self.cursors.is_empty()
-            && self.stranded.is_empty()
-            && self.roles.is_none()
             && self.failure.is_none()
+    }
+
+    /// The frames to send once this commit and all earlier ones are on disk.
+    pub fn take_frames(&mut self) -> Vec<Frame> {
+        std::mem::take(&mut self.frames)
     }
 
     pub(crate) fn note_failure(&mut self, state: &State) {
@@ -81,9 +90,7 @@ impl Commit {
         self.cleared.iter().for_each(|prefix| shard.clear_reader_rows(prefix));
         self.rows.into_iter().for_each(|(key, value)| shard.write_reader_row(key, value));
         self.retries.into_iter().for_each(|(feed, sample)| retry(shard, &feed, sample, now));
-        self.stranded.iter().for_each(|(feed, peer, seq)| shard.ack_stranded(feed, *peer, *seq));
         self.forwards.iter().for_each(|(feed, to, entry)| shard.forward_entry(feed, *to, entry));
-        self.roles.into_iter().for_each(|roles| shard.announce_roles(roles));
         let mut receipt = Receipt::default();
         for (rule, origin, output) in self.outputs {
             receipt.deliver(shard, rule, origin, output, now);

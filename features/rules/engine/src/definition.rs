@@ -37,6 +37,9 @@ pub struct Definition {
     /// One of the nodes runs the rule for the messages of all nodes. Another one takes over when that node is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub once: bool,
+    /// Each node has its own state and timers, for the messages that it accepts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub each_node: bool,
     /// The rule is disabled when this definition is put in force, as its export says. The flag is not part of the version.
     #[serde(default, skip_serializing)]
     pub disabled: bool,
@@ -180,6 +183,8 @@ impl Definition {
         }
         // A rule that runs once gets the messages of all nodes anyway.
         self.cluster &= !self.once;
+        // Named nodes and sites run the rule for themselves anyway.
+        self.each_node &= self.once || self.nodes.is_empty() && self.sites.is_empty();
         self
     }
 }

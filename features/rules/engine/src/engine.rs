@@ -6,18 +6,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_actors::shard::{FeedSpec, FeedView};
+use outpost_keyed::{Seat, Unreadable, rows_of_job};
+use outpost_model::NodeId;
 use outpost_rule_sql::{State, StateLimits};
-use outpost_store::{ReadError, Store};
+use outpost_store::Store;
 use outpost_wasm::{Catalog, Runtime};
 
 use crate::aside::Asides;
+use crate::cluster::Cluster;
 use crate::judge::Judge;
 use crate::lineage::Tokens;
-use crate::placement::Cluster;
+use crate::placement::Spot;
 use crate::request::{InStall, Reading, Wish};
-use crate::rows::{self, Stored};
+use crate::rows::{self, Home, Stored};
+use crate::rule::share::{Share, rule_of_job};
 use crate::rule::{Counts, Round, Rule};
-use crate::strikes::Strikes;
 use crate::{
     Commit, History, Input, Program, REMEDY_FEED, RULE_FEEDS, Receipt, Request, SHADOW_FEED,
     Surroundings,
@@ -39,12 +42,13 @@ pub struct Settings {
     pub message_bytes_max: usize,
     /// `None`: only the disk limits the messages aside.
     pub aside_messages_max: Option<u64>,
-    /// Time for which the nodes await the absent runner of a rule that runs once.
+    /// Time for which the nodes await the absent runner of a shared rule.
     pub takeover_ms: u64,
     /// Time for which a window awaits the backlog of a node that is away.
     pub backlog_wait_ms: u64,
-    /// Other nodes can dial this one, so it is preferred as a runner.
-    pub is_public: bool,
+    pub seat: Seat,
+    /// The other members of the pool.
+    pub pool: BTreeSet<NodeId>,
 }
 
 pub struct Engine {
@@ -58,14 +62,14 @@ pub struct Engine {
     /// The digest of each rule's stored row.
     digests: BTreeMap<Arc<str>, u64>,
     /// The next turn of each rule that has one, by the monotonic clock.
-    wakes: BTreeSet<(u64, Arc<str>)>,
+    pub(crate) wakes: BTreeSet<(u64, Arc<str>)>,
     /// The rules that read the events of single messages.
     observers: Vec<Arc<Program>>,
     modules: Runtime,
     tokens: Tokens,
     stored: Stored,
-    /// `None`: the states stay in memory.
-    store: Option<Arc<dyn Store>>,
+    /// Of the states that this node has for itself.
+    home: Home,
     /// A state holds rows in memory until it learns that the store shows them.
     needs_sync: bool,
     /// An earlier commit still waits for the disk.
@@ -103,7 +107,7 @@ impl Engine {
             modules: Runtime::default(),
             tokens: Tokens::default(),
             stored: Stored::default(),
-            store: None,
+            home: Home::default().own(),
             needs_sync: false,
             is_disk_behind: false,
             commit: Commit::default(),
@@ -118,19 +122,26 @@ impl Engine {
         catalog: &Catalog,
         store: &Arc<dyn Store>,
         feeds: &[FeedView],
-    ) -> Result<Self, ReadError> {
+    ) -> Result<Self, Unreadable> {
         let mut engine = Self::new(settings);
-        engine.store = Some(Arc::clone(store));
-        engine.stored = Stored::read(&**store, &mut engine.modules)?;
+        engine.home = Home::of_store(store).own();
+        engine.stored = Stored::read(store, &mut engine.modules)?;
         engine.set_modules(catalog);
         engine.set_rules(rules);
-        let Stored { states, asides } = std::mem::take(&mut engine.stored);
+        let Stored { states, jobs, asides } = std::mem::take(&mut engine.stored);
+        let Self { rules, home, settings, commit, .. } = &mut engine;
         for id in states {
-            let former = Rule::of_stored_state(id, store, &engine.settings, &mut engine.commit)?;
-            let rule = former.as_ref().and_then(|former| engine.rules.get_mut(&former.feed));
+            let former = Rule::of_stored_state(id, home, settings, commit)?;
+            let rule = former.as_ref().and_then(|former| rules.get_mut(&former.feed));
             match rule.zip(former) {
                 Some((rule, former)) => rule.formers.push(former),
-                None => engine.commit.cleared.push(rows::state(id, &[])),
+                None => commit.cleared.push(home.key(id, &[])),
+            }
+        }
+        for job in jobs {
+            match rules.get_mut(&*feed_of(rule_of_job(&job))).filter(|rule| rule.share.is_none()) {
+                Some(rule) => rule.begin_share(Some(job.into()), settings, commit),
+                None => commit.cleared.push(rows_of_job(&job)),
             }
         }
         asides.iter().for_each(|(rule, aside)| engine.asides.abandon(rule, aside));
@@ -152,10 +163,12 @@ impl Engine {
             rule.wake_ms.map(|wake_ms| self.wakes.remove(&(wake_ms, feed)));
             self.retired.add_all(&rule.counts);
             self.asides.abandon(rule.name(), &rule.aside);
-            rule.remove(&mut self.commit);
+            rule.remove(&self.cluster, &mut self.commit);
         }
         rules.iter().for_each(|(name, row)| self.set_rule(name, row));
         let programs = self.rules.values().filter_map(|rule| rule.program.clone().ok());
+        let commands = programs.clone().filter_map(|program| program.timed_command());
+        self.cluster.owners = commands.map(|topic| (topic, None)).collect();
         self.observers = programs.filter(|program| program.plan.reads_message_events()).collect();
         self.cluster.review();
     }
@@ -172,7 +185,7 @@ impl Engine {
                 .as_ref()
                 .is_ok_and(|program| program.plan.modules().iter().any(is_changed))
             {
-                rule.strikes = Strikes::default();
+                rule.clear_strikes();
                 wake(&mut self.wakes, rule, Some(0));
             }
         }
@@ -184,6 +197,7 @@ impl Engine {
     pub fn set_settings(&mut self, settings: Settings) {
         for rule in self.rules.values_mut() {
             rule.states().for_each(|state| state.set_limits(settings.state));
+            rule.forget_spot(settings.seat);
             wake(&mut self.wakes, rule, Some(0));
         }
         self.settings = settings;
@@ -193,7 +207,7 @@ impl Engine {
     /// Ends the quarantine of a rule.
     pub fn resume(&mut self, name: &str) {
         if let Some(rule) = self.rules.get_mut(&*feed_of(name)) {
-            rule.strikes = Strikes::default();
+            rule.clear_strikes();
             wake(&mut self.wakes, rule, Some(0));
         }
     }
@@ -238,18 +252,20 @@ impl Engine {
                 count: rule.batch,
                 looks_after: rule.strikes.looks_after(now_ms),
                 congestion: rule.congestion.clone(),
-                follows: rule.follows(),
-                starting: rule.program.as_ref().ok().filter(|_| rule.needs_held).cloned(),
+                shared: rule.share.as_ref().map(Share::wish),
+                starting: rule.starting(),
                 in_stall: match &rule.program {
-                    Ok(program) if !rule.state.is_overfull() => program.in_stall(),
+                    Ok(program) if rule.share.is_none() && !rule.state.is_overfull() => {
+                        program.in_stall()
+                    }
                     _ => InStall::Waits,
                 },
-                has_stranded: rule.placement.as_ref().is_some_and(|one| one.has_stranded),
             }
         };
         let wishes: Vec<_> = due.take(ROUND_RULES).map(wish).collect();
         let has_window = |wish: &Wish| self.rules[&wish.feed].state.next_deadline_ms().is_some();
-        let needs_sites = self.cluster.sites_due_ms <= now_ms && wishes.iter().any(has_window);
+        let needs_sites = self.cluster.sites_due_ms <= now_ms
+            && (self.cluster.shares_windows || wishes.iter().any(has_window));
         Request {
             wishes,
             needs_nodes: self.cluster.is_needed,
@@ -261,10 +277,7 @@ impl Engine {
     pub fn run(&mut self, mut input: Input, surroundings: &mut dyn Surroundings) -> Commit {
         let now = input.time.dated_now();
         let readings = std::mem::take(&mut input.readings);
-        self.cluster.observe(input.nodes.take(), input.time);
-        if let Some(sites) = input.sites.take() {
-            self.cluster.observe_sites(&sites, now);
-        }
+        self.observe(&mut input);
         for name in surroundings.plant().take_resets() {
             self.rules.get_mut(&*feed_of(&name)).into_iter().for_each(Rule::decide_anew);
         }
@@ -280,12 +293,16 @@ impl Engine {
             started: input.started,
             me: input.me,
         };
+        let mut needs_places = false;
         for (feed, reading) in readings {
             let Some(rule) = self.rules.get_mut(&feed) else { continue };
-            let program = rule.active(&self.settings, &self.catalog);
+            let program = rule.runnable(&self.settings, &self.catalog).ok();
             let held = input.held.remove(&feed);
-            let wake_ms = if rule.formers.is_empty() || !matches!(reading, Reading::Entries { .. })
-            {
+            let wake_ms = if rule.share.is_some() {
+                let wake_ms = rule.take_shared_turn(reading, held, &mut round);
+                needs_places |= rule.spot == Spot::Unknown;
+                wake_ms
+            } else if rule.formers.is_empty() || !matches!(reading, Reading::Entries { .. }) {
                 let retry_ms = rule.formers.first().map(|_| now.mono_ms + FORMER_RETRY_MS);
                 program.and_then(|it| rule.take_turn(&it, reading, held, &mut round)).or(retry_ms)
             } else {
@@ -295,23 +312,28 @@ impl Engine {
             self.needs_sync |= rule.states().any(|state| state.needs_sync());
             wake(&mut self.wakes, rule, wake_ms);
         }
+        if needs_places {
+            self.cluster.review();
+        }
         self.run_without_turns(input)
     }
 
     /// [`Engine::run`] for an input without turns. It is short, and needs no surroundings.
-    pub fn run_without_turns(&mut self, input: Input) -> Commit {
-        let Input { time, ready, nodes, .. } = input;
-        let now = time.dated_now();
-        self.cluster.observe(nodes, time);
-        // After the turns, whose entries were read for the earlier roles.
+    pub fn run_without_turns(&mut self, mut input: Input) -> Commit {
+        self.observe(&mut input);
+        let now = input.time.dated_now();
+        // After the turns, whose entries were read for the earlier places.
         let rules = self.rules.values_mut();
         let node = (&self.settings, &self.catalog);
-        let moved = self.cluster.place(rules, node, now.mono_ms, &mut self.commit);
-        for feed in ready.into_iter().chain(moved) {
-            let runs = |rule: &&mut Rule| rule.active(&self.settings, &self.catalog).is_some();
-            let Some(rule) = self.rules.get_mut(&feed).filter(runs) else { continue };
+        let moved = self.cluster.place(rules, node, now, &mut self.commit);
+        for feed in input.ready.into_iter().chain(moved) {
+            let Some(rule) = self.rules.get_mut(&feed) else { continue };
+            let earliest_ms = match &rule.share {
+                Some(_) => now.mono_ms,
+                None if rule.runnable(&self.settings, &self.catalog).is_err() => continue,
+                None => rule.strikes.reads_at_ms(now.mono_ms),
+            };
             // A rule that is due keeps its place in the order.
-            let earliest_ms = rule.strikes.reads_at_ms(now.mono_ms);
             let wake_ms = rule.wake_ms.map_or(earliest_ms, |wake_ms| wake_ms.min(earliest_ms));
             wake(&mut self.wakes, rule, Some(wake_ms));
         }
@@ -347,6 +369,18 @@ impl Engine {
         self.rules.get(&*feed_of(name))
     }
 
+    fn observe(&mut self, input: &mut Input) {
+        if self.cluster.observe(input.nodes.take(), input.time) {
+            self.handle_thaw(input.time.mono_ms);
+        }
+        if let Some(sites) = input.sites.take() {
+            self.cluster.observe_sites(&sites, input.time.dated_now());
+            if self.cluster.shares_windows && self.settings.seat == Seat::Pool {
+                self.send_site_lists();
+            }
+        }
+    }
+
     fn set_rule(&mut self, name: &str, row: &[u8]) {
         let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(row);
         if self.digests.get(&*feed_of(name)) == Some(&digest) {
@@ -354,16 +388,12 @@ impl Engine {
         }
         let mut rule = self.rules.remove(&*feed_of(name)).unwrap_or_else(|| {
             let aside = self.stored.asides.remove(name);
-            Rule::new(name, aside.unwrap_or_else(|| self.asides.empty_for(name)), &self.settings)
+            let aside = aside.unwrap_or_else(|| self.asides.empty_for(name));
+            Rule::new(name, aside, self.home.clone(), &self.settings)
         });
         let history = History::decode(row);
         let is_stored = self.stored.states.remove(&history.state_id);
-        rule.configure(
-            &history,
-            (self.store.as_ref(), is_stored),
-            &self.settings,
-            &mut self.commit,
-        );
+        rule.configure(&history, is_stored, &self.settings, &mut self.commit);
         if rule.program.as_ref().is_ok_and(|program| program.writes_shadows()) {
             self.commit.feeds.push((SHADOW_FEED.into(), Some(FeedSpec::default())));
         }
@@ -376,11 +406,11 @@ impl Engine {
     }
 }
 
-fn feed_of(name: &str) -> String {
+pub(crate) fn feed_of(name: &str) -> String {
     format!("{RULE_FEEDS}{name}")
 }
 
-fn wake(wakes: &mut BTreeSet<(u64, Arc<str>)>, rule: &mut Rule, wake_ms: Option<u64>) {
+pub(crate) fn wake(wakes: &mut BTreeSet<(u64, Arc<str>)>, rule: &mut Rule, wake_ms: Option<u64>) {
     if let Some(before_ms) = std::mem::replace(&mut rule.wake_ms, wake_ms) {
         wakes.remove(&(before_ms, Arc::clone(&rule.feed)));
     }

@@ -1,9 +1,11 @@
 //! Held values on their way through rules: the messages that have one, and the messages that end one.
 
+use std::collections::BTreeSet;
+
 use outpost_actors::held::{AVAILABILITY, Pace, offline_device};
 use outpost_actors::rules::{POLL_EVENTS, content_type};
 use outpost_actors::shard::{LocalPublish, Shard};
-use outpost_model::{Date, Message, Now, TopicFilter};
+use outpost_model::{Date, Message, NodeId, Now, TopicFilter};
 use outpost_rule_sql::{Event, Held, Plan, State, Value};
 
 use crate::{Program, Sample, wired};
@@ -69,12 +71,19 @@ pub(crate) fn handle_end(plan: &Plan, state: &mut State, event: &Event<'_>) {
     }
 }
 
-/// The retained values that a rule would have got, as far as they still hold.
-pub(crate) fn present_values(program: &Program, shard: &Shard, now: Now, date: Date) -> Present {
+/// The retained values that a rule would have got, as far as they still hold. `members` share the rule with this node.
+pub(crate) fn present_values(
+    program: &Program,
+    members: &BTreeSet<NodeId>,
+    shard: &Shard,
+    now: Now,
+    date: Date,
+) -> Present {
     let me = shard.nodes().me;
     let definition = program.definition();
-    let is_read =
-        |message: &Message| definition.cluster || definition.once || message.id.node == me;
+    let is_read = |Message { id, .. }: &Message| {
+        definition.cluster || definition.once || id.node == me || members.contains(&id.node)
+    };
     let is_offline = |message: &Message| {
         let (root, _) = message.topic.rsplit_once('/').unwrap_or_default();
         let availability = shard.retained_message(&format!("{root}/{AVAILABILITY}"), now);

@@ -1,5 +1,6 @@
 //! The stored form of a rule: its last versions. All nodes share it as one row.
 
+use outpost_keyed::Place;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -13,6 +14,9 @@ pub struct History {
     pub enabled: bool,
     /// Names the rule's state. It changes with the SQL, so a rule never gets the state of another text or of a removed rule.
     pub state_id: u64,
+    /// Names the rule's job. It changes whenever the members begin to share the rule.
+    #[serde(default)]
+    pub job_id: u64,
     /// The last one is in force.
     pub versions: Vec<Version>,
 }
@@ -24,6 +28,9 @@ pub struct Version {
     pub changed_by: String,
     /// A [`Definition`]. A newer node may have written members that this one rejects.
     pub rule: Value,
+    /// That of the definition. It stands outside, because release 0.3 would reject it there, and runs each rule so anyway.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub each_node: bool,
 }
 
 impl History {
@@ -56,14 +63,18 @@ impl History {
             return;
         }
         let before = before.and_then(|definition| Program::compile(definition).ok());
+        if before.as_ref().is_none_or(|before| before.place() == Place::EachNode) {
+            self.job_id = random;
+        }
         if before.is_none_or(|before| before.plan.hash() != program.plan.hash()) {
             self.state_id = random;
         }
-        let stored = program.definition().clone().stored();
+        let mut stored = program.definition().clone().stored();
+        let each_node = std::mem::take(&mut stored.each_node);
         let rule = serde_json::to_value(stored).expect("it has only texts as keys");
         let version = self.version() + 1;
         let changed_by = changed_by.to_owned();
-        self.versions.push(Version { version, changed_ms, changed_by, rule });
+        self.versions.push(Version { version, changed_ms, changed_by, rule, each_node });
         self.versions.drain(..self.versions.len().saturating_sub(RULE_VERSIONS_MAX));
     }
 
@@ -85,7 +96,7 @@ impl History {
 impl Version {
     fn definition(&self) -> Result<Definition, String> {
         Definition::deserialize(&self.rule)
-            .map(Definition::plain)
+            .map(|definition| Definition { each_node: self.each_node, ..definition }.plain())
             .map_err(|why| format!("this node cannot read the rule: {why}; upgrade the node"))
     }
 }

@@ -1,309 +1,207 @@
-//! The place of each rule in the cluster: the roles in the rules that run once, and the named nodes that are missing.
+//! Decides for each rule whether this node runs it alone, shares it with other members, or leaves it to one of them.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use outpost_actors::shard::{DrainPhase, FeedEntry, FeedSpec, NodeView, NodesView};
-use outpost_keyed::choice::{Announcement, Choice, Role, Traits, View};
-use outpost_model::node_time::DateOffset;
-use outpost_model::{NodeId, Now, Time};
+use outpost_actors::shard::{DrainPhase, FeedSpec, NodeView, NodesView};
+use outpost_keyed::choice::Role;
+use outpost_keyed::{Place, Seat};
+use outpost_model::{NodeId, Now};
 use outpost_wasm::Catalog;
-use tracing::info;
 
-use crate::backlog::Link;
-use crate::rule::{Condition, Rule};
-use crate::{Commit, Program, RULE_FEEDS, Settings, lineage};
+use crate::cluster::Cluster;
+use crate::rule::Rule;
+use crate::{Commit, Definition, Program, Settings, lineage};
 
-/// Interval at which the waits of the choice, and the start of a drain, are noticed.
-const LOOK_EVERY_MS: u64 = 250;
+/// Interval at which the start of a drain, the end of a wait and the move of an output are noticed.
+const LOOK_EVERY_MS: u64 = 1_000;
 
-/// Less unobserved time is the difference of two readings, and no freeze.
-const JITTER: Duration = Duration::from_secs(1);
-
-/// The other nodes, as the last round has seen them.
-#[derive(Debug, Default)]
-pub(crate) struct Cluster {
-    view: Option<NodesView>,
-    /// The nodes that take part in the choice. A build without rules does not.
-    peers: BTreeMap<NodeId, Option<Announcement>>,
-    started_ms: Option<u64>,
-    /// By the number of each peer. Empty while no rule needs the view.
-    pub links: BTreeMap<u64, Link>,
-    /// The links of this hub's sites, as of the last round with an open window.
-    pub sites: BTreeMap<u64, Link>,
-    /// No round looks at the sites before this time of the monotonic clock, because a hub may have thousands.
-    pub sites_due_ms: u64,
-    /// The date of the first look at the peers.
-    pub first_look_ms: Option<u64>,
-    /// Of that date, and of those in the links.
-    date_offset: Option<DateOffset>,
-    /// The time of the last round.
-    last_round: Option<Time>,
-    /// The time at which the roles are chosen again, by the monotonic clock.
-    pub due_ms: Option<u64>,
-    /// A rule runs once or names nodes, so each round needs the view.
-    pub is_needed: bool,
-}
-
-/// The role of this node in a rule that runs once.
-#[derive(Debug)]
-pub(crate) struct Placement {
-    choice: Choice,
-    /// The name of the node that runs the rule, or that is awaited.
-    node: Option<String>,
-    /// Entries may wait in the outbox of a former runner.
-    pub has_stranded: bool,
-    /// Whether the open feed subscribes to the messages of other nodes. `None`: the feed must be opened.
-    pub reads_cluster: Option<bool>,
-}
-
-/// The node that has accepted the message of an entry.
+/// The member with the wired device that takes a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
-    /// This node, or a node that has forwarded the entry.
-    Feed,
-    /// A node whose build has no rules, and which forwards nothing.
-    WithoutRules,
-    /// A node that also forwards the message, so this entry is a copy.
-    Copy,
+pub enum Owner {
+    ThisNode,
+    Other,
+}
+
+/// The part of this node in a rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Spot {
+    /// The rule has changed, and the round has not placed it yet.
+    Unknown,
+    /// This node runs the rule for its own messages, if the rule allows this node.
+    Alone,
+    /// The rule's timer commands a wired device of another member, which runs the rule.
+    AtOutput,
+    Shared,
+}
+
+/// The nodes that share a rule, as this one sees them. The sets do not have this node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub(crate) struct Circle {
+    pub members: BTreeSet<NodeId>,
+    /// Those that are reported as down.
+    pub down: BTreeSet<NodeId>,
+    /// Those that should keep the state: the named nodes, or else the pool.
+    pub holders: BTreeSet<NodeId>,
+    /// The nodes that cannot be keepers any more.
+    pub gone: BTreeSet<NodeId>,
+    pub is_holder: bool,
+    /// This node has the rule's sinks and modules, and is still a member.
+    pub is_able: bool,
+    pub is_draining: bool,
+    /// A linked member of release 0.3 may run the rule.
+    pub has_earlier: bool,
+    pub earlier_runner: Option<NodeId>,
 }
 
 impl Cluster {
-    /// Chooses the roles in the next round, because rules, settings or modules have changed.
-    pub fn review(&mut self) {
-        self.due_ms = Some(0);
-        self.is_needed = true;
-    }
-
-    pub fn observe(&mut self, view: Option<NodesView>, time: Time) {
-        self.follow_step(time.offset());
-        self.follow_freeze(time);
-        if let Some(view) = &view {
-            self.observe_links(view, time.date.unix_ms());
-        }
-        let Some(view) = view.filter(|view| self.view.as_ref() != Some(view)) else { return };
-        let peers = view.peers.iter().filter(|(_, peer)| !peer.lacks_rules);
-        self.peers = peers
-            .map(|(id, peer)| (*id, peer.roles.as_deref().map(Announcement::from_bytes)))
-            .collect();
-        self.view = Some(view);
-        self.due_ms = Some(0);
-    }
-
-    /// Takes the next role in each rule, if that is due. Returns the feeds of the rules that need a turn for it.
+    /// Places the rules, if that is due. Returns the feeds of the rules that need a turn for it.
     pub fn place<'r>(
         &mut self,
         rules: impl Iterator<Item = &'r mut Rule>,
         (settings, modules): (&Settings, &Catalog),
-        now_ms: u64,
+        now: Now,
         commit: &mut Commit,
     ) -> Vec<Arc<str>> {
-        let is_due = self.due_ms.is_some_and(|due_ms| due_ms <= now_ms);
+        let is_due = self.due_ms.is_some_and(|due_ms| due_ms <= now.mono_ms);
         let Some(nodes) = self.view.as_ref().filter(|_| is_due) else { return Vec::new() };
-        let links = nodes.peers.values().filter(|peer| peer.is_direct).count();
-        let is_draining = nodes.phase != DrainPhase::Serving;
-        // A node that has left reaches no other, and would take every rule.
-        let is_member = nodes.phase != DrainPhase::Left;
-        let view = View {
-            me: nodes.me,
-            traits: Traits { is_draining, is_public: settings.is_public, links },
-            peers: &self.peers,
-            started_ms: *self.started_ms.get_or_insert(now_ms),
-            takeover_ms: settings.takeover_ms,
-            now_ms,
-        };
-        let mut announcement = Announcement { traits: view.traits, parts: BTreeMap::new() };
         let mut changed = Vec::new();
-        self.is_needed = false;
-        for rule in rules.filter(|rule| rule.enabled) {
+        let (mut is_needed, mut is_changing, mut shares_windows) = (false, false, false);
+        for rule in rules {
             let Ok(program) = rule.program.clone() else { continue };
-            self.is_needed |= program.definition().once || !program.definition().nodes.is_empty();
-            if !program.definition().once {
-                continue;
+            let is_placed = !Spot::is_always_alone(program.place(), settings.seat);
+            let Definition { once, nodes: named, .. } = program.definition();
+            is_needed |= is_placed || rule.enabled && (*once || !named.is_empty());
+            if is_placed {
+                let circle = self.circle(rule, &program, nodes, (settings, modules));
+                let spot = self.spot(rule, &program, &circle, settings, now);
+                is_changing |= !circle.members.is_empty() || spot == Spot::Shared;
+                shares_windows |= spot == Spot::Shared && program.plan.has_window();
+                if rule.set_spot(spot, circle, settings, commit) {
+                    changed.push(Arc::clone(&rule.feed));
+                }
             }
-            let may_run = is_member && program.check_node(settings, modules).is_ok();
-            if rule.take_role(may_run, &view, nodes, settings) {
-                changed.push(Arc::clone(&rule.feed));
+            if *once && rule.enabled {
+                rule.open_feed(&program, nodes, commit);
             }
-            rule.open_feed(&program, nodes, commit);
-            let part = rule.placement.as_ref().map(|placement| placement.choice.part());
-            announcement.parts.extend(part.map(|part| (rule.number(), part)));
         }
-        if !self.is_needed {
+        self.is_needed = is_needed;
+        self.shares_windows = shares_windows;
+        self.due_ms = is_changing.then_some(now.mono_ms + LOOK_EVERY_MS);
+        if !is_needed {
             self.links.clear();
-        }
-        self.due_ms = (!announcement.parts.is_empty()).then_some(now_ms + LOOK_EVERY_MS);
-        let roles = announcement.to_bytes();
-        if roles != nodes.roles {
-            commit.roles = Some(roles.into());
         }
         changed
     }
 
-    pub fn origin(&self, entry: &FeedEntry) -> Origin {
-        match self.peer(entry.message.id.node) {
-            None => Origin::Feed,
-            Some(peer) if peer.lacks_rules => Origin::WithoutRules,
-            Some(_) => Origin::Copy,
-        }
-    }
-
-    /// The nodes of a rule that are down, forgotten or unknown here.
-    pub fn absent_nodes<'p>(&self, program: &'p Program, me: &str) -> Vec<&'p str> {
-        let is_absent = |name: &&str| {
-            *name != me && self.peer(NodeId::from_name(name)).is_none_or(|peer| peer.is_down)
-        };
-        program.definition().nodes.iter().map(String::as_str).filter(is_absent).collect()
-    }
-
-    /// The cause, if a rule depends on a node that is gone. A site that is away goes on with the rules for its own messages.
-    pub fn missing_node(&self, program: &Program, me: &str) -> Option<String> {
+    fn circle(
+        &self,
+        rule: &Rule,
+        program: &Program,
+        nodes: &NodesView,
+        (settings, modules): (&Settings, &Catalog),
+    ) -> Circle {
         let definition = program.definition();
-        let absent = self.absent_nodes(program, me);
-        if definition.once || absent.is_empty() {
-            return None;
-        }
-        let forgotten = &self.view.as_ref()?.forgotten;
-        let remedy = "name another node with `outpost rule set --on`, or use --once";
-        if let Some(name) = absent.iter().find(|name| forgotten.contains(&NodeId::from_name(name)))
-        {
-            return Some(format!("its node {name} is forgotten; {remedy}"));
-        }
-        let serves_all = definition.cluster || !program.timers.is_empty();
-        (serves_all && absent.len() == definition.nodes.len())
-            .then(|| format!("its node {} is not reachable; {remedy}", absent.join(", ")))
-    }
-
-    pub fn name(&self, node: u64) -> &str {
-        self.peer(NodeId(node)).map_or("", |peer| &peer.name)
-    }
-
-    pub fn observe_sites(&mut self, sites: &BTreeMap<NodeId, bool>, now: Now) {
-        self.sites_due_ms = now.mono_ms + LOOK_EVERY_MS;
-        self.sites.retain(|site, _| sites.contains_key(&NodeId(*site)));
-        for (site, is_up) in sites {
-            Link::observe(&mut self.sites, site.0, *is_up, now.wall_ms);
-        }
-    }
-
-    /// A step of the date neither ends a wait for another node nor prolongs it.
-    fn follow_step(&mut self, offset: DateOffset) {
-        let before = *self.date_offset.get_or_insert(offset);
-        let Some(by_ms) = offset.step_since_ms(before) else { return };
-        self.date_offset = Some(offset);
-        let links = self.links.values_mut().chain(self.sites.values_mut());
-        for ms in links.map(|link| &mut link.since_ms).chain(&mut self.first_look_ms) {
-            *ms = ms.saturating_add_signed(by_ms);
+        let is_named = !definition.nodes.is_empty();
+        let is_member = |id: &NodeId, peer: &NodeView| {
+            !peer.lacks_rules && (program.place() == Place::Cluster || settings.pool.contains(id))
+        };
+        let is_holder = |id: &NodeId, peer: &NodeView| {
+            if is_named { definition.runs_on(&peer.name) } else { settings.pool.contains(id) }
+        };
+        let those = |holds: &dyn Fn(&NodeId, &NodeView) -> bool| -> BTreeSet<NodeId> {
+            nodes.peers.iter().filter(|(id, peer)| holds(id, peer)).map(|(id, _)| *id).collect()
+        };
+        let mut gone = those(&|id, peer| !is_member(id, peer) || is_named && !is_holder(id, peer));
+        gone.extend(&nodes.forgotten);
+        let number = u64::from_be_bytes(lineage::mark(rule.name()));
+        let mut earlier =
+            self.earlier.iter().filter_map(|(id, it)| Some((*id, it.parts.get(&number)?)));
+        Circle {
+            members: those(&is_member),
+            down: those(&|id, peer| is_member(id, peer) && peer.is_down),
+            holders: those(&|id, peer| is_member(id, peer) && is_holder(id, peer)),
+            gone,
+            is_holder: definition.runs_on(&settings.node)
+                && (is_named || settings.seat == Seat::Pool),
+            // A member that has left reaches no other, and would take every rule.
+            is_able: nodes.phase < DrainPhase::Parting
+                && program.check_parts(settings, modules).is_ok(),
+            is_draining: self.is_stopping || nodes.phase != DrainPhase::Serving,
+            has_earlier: earlier.clone().any(|(_, part)| part.may_run),
+            earlier_runner: earlier
+                .find(|(_, it)| matches!(it.role, Role::Runs { .. }))
+                .map(|it| it.0),
         }
     }
 
-    /// The other nodes have kept their messages during a freeze of this one, so each link counts as new.
-    fn follow_freeze(&mut self, time: Time) {
-        let Some(before) = self.last_round.replace(time) else { return };
-        if (time.stamp - before.stamp).saturating_sub(time.observed - before.observed) > JITTER {
-            let links = self.links.values_mut().chain(self.sites.values_mut());
-            links.filter(|link| link.is_up).for_each(|link| link.since_ms = time.date.unix_ms());
+    fn spot(
+        &self,
+        rule: &Rule,
+        program: &Program,
+        circle: &Circle,
+        settings: &Settings,
+        now: Now,
+    ) -> Spot {
+        let definition = program.definition();
+        let is_lost = |id: &NodeId| {
+            let link = self.links.get(&id.0);
+            link.is_some_and(|it| !it.is_up && now.wall_ms >= it.since_ms + settings.takeover_ms)
+        };
+        // With `--once`, a site that has lost the pool goes on for its own messages.
+        let is_cut_off = definition.once
+            && definition.nodes.is_empty()
+            && settings.seat == Seat::Site
+            && !rule.share.as_ref().is_some_and(|share| share.keeps)
+            && !circle.holders.is_empty()
+            && circle.holders.iter().all(is_lost);
+        let needs_others = !circle.members.is_empty() || !definition.runs_on(&settings.node);
+        match program.timed_command().and_then(|topic| *self.owners.get(&topic)?) {
+            Some(Owner::ThisNode) => Spot::Alone,
+            Some(Owner::Other) => Spot::AtOutput,
+            None if is_cut_off => Spot::Alone,
+            None if rule.share.is_some() || rule.enabled && needs_others => Spot::Shared,
+            None => Spot::Alone,
         }
-    }
-
-    fn observe_links(&mut self, view: &NodesView, wall_ms: u64) {
-        self.first_look_ms.get_or_insert(wall_ms);
-        self.links.retain(|node, _| view.peers.contains_key(&NodeId(*node)));
-        for (node, peer) in &view.peers {
-            Link::observe(&mut self.links, node.0, peer.is_linked, wall_ms);
-        }
-    }
-
-    fn peer(&self, id: NodeId) -> Option<&NodeView> {
-        self.view.as_ref()?.peers.get(&id)
     }
 }
 
-impl Placement {
-    /// The node to which this one forwards the entries.
-    pub fn follows(&self) -> Option<NodeId> {
-        if let Role::Follows(id) = self.role() { Some(NodeId(id)) } else { None }
-    }
-
-    /// The name of the node that runs the rule now.
-    pub fn runner(&self) -> Option<&str> {
-        self.node.as_deref().filter(|_| !matches!(self.role(), Role::Awaits(_)))
-    }
-
-    /// The reason why this node does not run the rule.
-    pub fn check(placement: Option<&Self>) -> Result<(), Condition> {
-        let choosing = || Condition::Choosing("the nodes are choosing one to run it".to_owned());
-        let Some(placement) = placement else { return Err(choosing()) };
-        Err(match (placement.role(), &placement.node) {
-            (Role::Runs { .. }, _) => return Ok(()),
-            (Role::Follows(_), _) => Condition::Elsewhere,
-            (Role::Awaits(_), Some(name)) => Condition::Choosing(format!(
-                "its node {name} is away; another node takes over unless it returns (rules.takeover_s)"
-            )),
-            _ if placement.choice.is_stuck() => Condition::Waiting(
-                "no reachable node may run it, by its --on, sinks and modules; its messages wait"
-                    .to_owned(),
-            ),
-            _ => choosing(),
-        })
-    }
-
-    fn role(&self) -> Role {
-        self.choice.part().role
+impl Spot {
+    pub fn is_always_alone(place: Place, seat: Seat) -> bool {
+        matches!(
+            (place, seat),
+            (Place::EachNode, _) | (_, Seat::Lone | Seat::Leaf) | (Place::Pool, Seat::Site)
+        )
     }
 }
 
 impl Rule {
-    /// Returns whether the rule has a new runner.
-    fn take_role(
+    /// Returns whether the rule needs a turn.
+    fn set_spot(
         &mut self,
-        may_run: bool,
-        view: &View<'_>,
-        nodes: &NodesView,
+        spot: Spot,
+        circle: Circle,
         settings: &Settings,
+        commit: &mut Commit,
     ) -> bool {
-        let number = self.number();
-        let has_state = self.state.figures().keys > 0;
-        let placement = self.placement.get_or_insert_with(|| Placement {
-            choice: Choice::new(number, has_state, view),
-            node: None,
-            has_stranded: false,
-            reads_cluster: None,
-        });
-        let before = placement.runner().map(str::to_owned);
-        placement.choice.update(may_run, view);
-        let runs = matches!(placement.role(), Role::Runs { .. });
-        placement.node = match placement.role() {
-            Role::Runs { .. } => Some(settings.node.clone()),
-            Role::Follows(id) | Role::Awaits(id) => {
-                nodes.peers.get(&NodeId(id)).map(|peer| peer.name.clone())
-            }
-            Role::Free => None,
-        };
-        let runner = placement.runner().filter(|runner| Some(*runner) != before.as_deref());
-        let Some(runner) = runner.map(str::to_owned) else { return false };
-        placement.has_stranded = true;
-        info!("rule {} runs on {runner}", self.name());
-        self.counts.add("takeovers", u64::from(runs));
-        self.begin();
-        true
+        let before = std::mem::replace(&mut self.spot, spot);
+        if spot == Spot::Shared && self.share.is_none() {
+            self.begin_share(None, settings, commit);
+        } else if spot == Spot::AtOutput {
+            self.begin();
+        }
+        let is_news = self.share.as_mut().is_some_and(|share| share.set_circle(circle));
+        is_news || before != spot
     }
 
-    /// Nodes without rules forward nothing, so the runner subscribes to their messages, also while it restarts.
+    /// Nodes without rules send no entries, so the runner of a rule with `--once` subscribes to their messages, also while it restarts.
     fn open_feed(&mut self, program: &Program, nodes: &NodesView, commit: &mut Commit) {
-        let Some(placement) = &mut self.placement else { return };
-        let role = placement.role();
-        let is_runner = matches!(role, Role::Runs { .. }) || role == Role::Awaits(nodes.me.0);
+        let is_runner = self.share.as_ref().is_none_or(|share| share.has_run_last);
         let cluster = is_runner && nodes.peers.values().any(|peer| peer.lacks_rules);
-        if placement.reads_cluster.replace(cluster) != Some(cluster) {
-            let spec = FeedSpec { cluster, ..program.feed(&self.feed[RULE_FEEDS.len()..]) };
+        if self.reads_cluster.replace(cluster) != Some(cluster) {
+            let spec = FeedSpec { cluster, ..program.feed(self.name()) };
             commit.feeds.push((Arc::clone(&self.feed), Some(spec)));
         }
-    }
-
-    /// Stands for the rule in announcements.
-    fn number(&self) -> u64 {
-        u64::from_be_bytes(lineage::mark(self.name()))
     }
 }

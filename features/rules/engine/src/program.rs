@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use outpost_actors::rules::INGEST_TOPICS;
+use outpost_actors::rules::{INGEST_TOPICS, POLL_EVENTS};
 use outpost_actors::shard::{FeedSpec, is_event_topic, is_of_each_node};
+use outpost_keyed::{Place, Seat};
 use outpost_model::TopicFilter;
 use outpost_rule_sql::{Dialect, Plan};
 use outpost_sites::Selector;
@@ -22,6 +23,10 @@ pub const RULE_ACTIONS_MAX: usize = 10;
 pub const RULE_BYTES_MAX: usize = 65_536;
 
 const TIMERS: &str = "$timer/";
+
+/// The topics of wired devices, unless a device has another prefix.
+const WIRED_TOPICS: &str = "hw/";
+
 const PERIODS_MS: std::ops::RangeInclusive<u64> = 100..=31 * 86_400_000;
 
 #[derive(Debug)]
@@ -47,9 +52,7 @@ impl Program {
         };
         let steps: Box<[Step]> =
             definition.actions.iter().zip(1..).map(step).collect::<Result<_, _>>()?;
-        let is_local =
-            !plan.inputs().is_empty() || steps.iter().any(|it| matches!(it, Step::Hold(_)));
-        if is_local && definition.once {
+        if is_wired(&plan, &steps) && definition.once {
             return Err("a rule that reads or holds wired values belongs to their node; use --on instead of --once".into());
         }
         let writes_shadows = steps.iter().any(Step::notifies_shadows);
@@ -115,23 +118,61 @@ impl Program {
     }
 
     /// A warning for a rule that several nodes would run with different results, or with the same result several times.
-    pub fn advice_for_cluster(&self) -> Option<String> {
+    pub fn advice_for_cluster(&self, seat: Seat) -> Option<String> {
         let is_repeated = |filter: &TopicFilter| {
             is_of_each_node(filter.as_str()) && !filter.as_str().starts_with("$SYS/")
         };
-        let Definition { once, nodes, sites, .. } = &self.definition;
-        let effect = if *once || nodes.len() == 1 || !sites.is_empty() {
-            return None;
-        } else if !self.timers.is_empty() {
-            "each node runs its own timer"
-        } else if self.plan.filters().iter().any(is_repeated) {
-            "each node fires for its own copy of these messages"
-        } else if self.plan.is_stateful() {
-            "each node keeps its own state, for the messages of its own clients"
-        } else {
-            return None;
+        let Definition { each_node, nodes, sites, .. } = &self.definition;
+        let is_meant = *each_node || nodes.len() == 1 || !sites.is_empty();
+        let effect = match (self.place(), seat) {
+            (_, Seat::Lone | Seat::Leaf) => return None,
+            (Place::Pool, Seat::Site) => {
+                "a member without cluster.advertise keeps its own state, for its own clients"
+            }
+            (Place::Pool | Place::Cluster, _) => return None,
+            _ if is_meant => return None,
+            _ if !self.timers.is_empty() => "each node runs its own timer",
+            _ if self.plan.filters().iter().any(is_repeated) => {
+                "each node fires for its own copy of these messages"
+            }
+            _ if self.plan.is_stateful() && !nodes.is_empty() => {
+                "each node keeps its own state, for the messages of its own clients"
+            }
+            _ => return None,
         };
         Some(format!("{effect}; with --once, one node runs the rule for the whole cluster"))
+    }
+
+    /// The nodes that run the rule as one.
+    pub(crate) fn place(&self) -> Place {
+        let Definition { once, each_node, nodes, sites, .. } = &self.definition;
+        let is_of_one_node = |filter: &TopicFilter| {
+            let text = filter.as_str();
+            is_of_each_node(text) || text.starts_with(POLL_EVENTS) || text.starts_with(WIRED_TOPICS)
+        };
+        let filters = self.plan.filters();
+        let is_named = !nodes.is_empty() || !sites.is_empty();
+        if *once {
+            Place::Cluster
+        } else if *each_node || is_named || is_wired(&self.plan, &self.steps) {
+            Place::EachNode
+        } else if !self.timers.is_empty() {
+            Place::Cluster
+        } else if self.plan.is_stateful()
+            && (filters.is_empty() || !filters.iter().all(is_of_one_node))
+        {
+            Place::Pool
+        } else {
+            Place::EachNode
+        }
+    }
+
+    /// The topic of the first fixed command of a rule that reads only timers, and names no place.
+    pub(crate) fn timed_command(&self) -> Option<String> {
+        let is_timed = self.place() == Place::Cluster
+            && !self.definition.once
+            && self.timers.len() == self.plan.filters().len();
+        self.steps.iter().filter(|_| is_timed).find_map(Step::fixed_command)
     }
 
     /// The reason why this node cannot run the rule.
@@ -143,8 +184,12 @@ impl Program {
         if !self.definition.runs_on(&settings.node) {
             return Err(Condition::Elsewhere);
         }
-        self.check_sinks(&settings.sinks).map_err(Condition::Waiting)?;
-        self.check_modules(modules).map_err(Condition::Waiting)
+        self.check_parts(settings, modules).map_err(Condition::Waiting)
+    }
+
+    pub(crate) fn check_parts(&self, settings: &Settings, modules: &Catalog) -> Result<(), String> {
+        self.check_sinks(&settings.sinks)?;
+        self.check_modules(modules)
     }
 
     pub(crate) fn holds(&self) -> impl Iterator<Item = &HoldStep> {
@@ -155,7 +200,7 @@ impl Program {
 
     pub(crate) fn in_stall(&self) -> InStall {
         let is_live = |step: &Step| matches!(step, Step::Publish(_) | Step::Hold(_));
-        if self.definition.once || !self.steps.iter().any(is_live) {
+        if !self.steps.iter().any(is_live) {
             InStall::Waits
         } else if self.holds().count() == self.steps.len()
             && self.timers.len() == self.plan.filters().len()
@@ -218,12 +263,22 @@ impl Program {
     }
 }
 
+/// Whether a rule reads or holds wired values.
+fn is_wired(plan: &Plan, steps: &[Step]) -> bool {
+    !plan.inputs().is_empty() || steps.iter().any(|it| matches!(it, Step::Hold(_)))
+}
+
 fn check_extent(definition: &Definition) -> Result<(), String> {
     if definition.actions.len() > RULE_ACTIONS_MAX {
         return Err(format!("a rule has {RULE_ACTIONS_MAX} actions at most (RULE_ACTIONS_MAX)"));
     }
     if serde_json::to_vec(definition).is_ok_and(|json| json.len() > RULE_BYTES_MAX) {
         return Err(format!("a rule has {RULE_BYTES_MAX} bytes at most (RULE_BYTES_MAX)"));
+    }
+    if definition.once && definition.each_node {
+        return Err(
+            "a rule runs on one node (--once) or on each node (--each-node); choose one".into()
+        );
     }
     if !Selector::parse_all(&definition.sites)?.is_empty() {
         let why = "a rule runs on members (--on) or on sites (--site); add a second rule for both";
@@ -286,6 +341,30 @@ mod tests {
                 Program::compile(definition.clone()).is_ok() && Program::load(definition).is_err(),
                 "{sql}"
             );
+        }
+    }
+
+    #[test]
+    fn a_rule_is_shared_if_it_has_a_timer_or_a_state_over_clients_and_names_no_node() {
+        let window = |topic| format!("SELECT count(*) AS n FROM '{topic}' GROUP BY COUNTWINDOW(5)");
+        let timer = || "SELECT 1 AS n FROM '$timer/1s'".to_owned();
+        for (sql, mut rule, place) in [
+            ("SELECT t FROM 'a'".to_owned(), json!({}), Place::EachNode),
+            ("SELECT t FROM 'a'".to_owned(), json!({ "once": true }), Place::Cluster),
+            ("SELECT t FROM 'a' WHERE changed(t)".to_owned(), json!({}), Place::Pool),
+            (window("a/+"), json!({}), Place::Pool),
+            (window("a/+"), json!({ "nodes": ["a", "b"] }), Place::EachNode),
+            (window("a/+"), json!({ "each_node": true }), Place::EachNode),
+            (window("hw/meter/power"), json!({}), Place::EachNode),
+            (window("$SYS/broker/uptime"), json!({}), Place::EachNode),
+            (timer(), json!({}), Place::Cluster),
+            (timer(), json!({ "sites": ["*"] }), Place::EachNode),
+            ("SELECT wired('a/b') AS n FROM '$timer/1s'".to_owned(), json!({}), Place::EachNode),
+        ] {
+            rule["sql"] = sql.into();
+            rule["dialect"] = "aws".into();
+            let program = Program::load(serde_json::from_value(rule.clone()).unwrap()).unwrap();
+            assert_eq!(program.place(), place, "{rule}");
         }
     }
 

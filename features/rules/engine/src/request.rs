@@ -1,6 +1,6 @@
 //! The first half of a round on the shard: the entries of the rules that are due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ const ROUND_ENTRIES: usize = 2_048;
 /// Bytes of entries that one round reads for one rule. The last entry may exceed them.
 const READ_BYTES: usize = 256 << 10;
 
-/// Entries that one round reads for one rule from the outbox of a lost runner, whatever their size.
-const STRANDED_ENTRIES: usize = 64;
+/// Entries that a member sends to the runner of a rule at once.
+const PAGE_ENTRIES: usize = 1_024;
 
 #[derive(Debug, Default)]
 pub struct Request {
@@ -37,13 +37,21 @@ pub(crate) struct Wish {
     pub looks_after: Option<u64>,
     /// The rule reads on when this receiver has room.
     pub congestion: Option<Congestion>,
-    /// The rule reads on when the outbox for this node has room.
-    pub follows: Option<NodeId>,
-    /// Entries that wait for a lost runner come before those of the feed.
-    pub has_stranded: bool,
-    /// The program of a rule that still needs the values which were held at its start.
-    pub starting: Option<Arc<Program>>,
+    pub shared: Option<SharedWish>,
+    /// The program of a rule that still needs the values which were held at its start, and the other members whose values count.
+    pub starting: Option<(Arc<Program>, BTreeSet<NodeId>)>,
     pub in_stall: InStall,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum SharedWish {
+    /// The number of the feed's next entry, with which the job opens.
+    Start,
+    /// The entries behind this number.
+    Page(u64),
+    /// The first entries, if the outbox for this member has room.
+    Forward(NodeId),
+    Nothing,
 }
 
 /// The work of a rule while the disk takes no write.
@@ -102,11 +110,18 @@ pub(crate) enum Reading {
     },
     /// Entries that a quarantined rule looks at.
     Waiting(Vec<FeedEntry>),
-    /// Entries from the outbox for this absent peer.
-    Stranded {
-        peer: NodeId,
-        entries: Vec<FeedEntry>,
-    },
+    Shared(SharedReading),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SharedReading {
+    pub next_seq: Option<u64>,
+    /// The number behind which the entries were read. `None`: they were not.
+    pub after: Option<u64>,
+    pub entries: Vec<FeedEntry>,
+    pub is_all: bool,
+    pub is_feed_short: bool,
+    pub is_congested: bool,
 }
 
 impl Request {
@@ -135,17 +150,19 @@ impl Request {
             let reading = wish.read_in_any_state(shard, self.is_disk_behind);
             if let Reading::Entries { entries, .. }
             | Reading::Live { entries, .. }
-            | Reading::Stranded { entries, .. }
+            | Reading::Shared(SharedReading { entries, .. })
             | Reading::Waiting(entries) = &reading
             {
                 count += entries.len();
             }
-            if let (Some(program), Reading::Entries { is_all: true, .. }) =
-                (&wish.starting, &reading)
+            if let (
+                Some((program, members)),
+                Reading::Entries { is_all: true, .. } | Reading::Shared(_),
+            ) = (&wish.starting, &reading)
             {
                 input.held.insert(
                     Arc::clone(&wish.feed),
-                    held::present_values(program, shard, now, time.date),
+                    held::present_values(program, members, shard, now, time.date),
                 );
             }
             input.readings.push((wish.feed, reading));
@@ -159,6 +176,19 @@ impl Request {
 impl Input {
     pub fn has_turns(&self) -> bool {
         !self.readings.is_empty()
+    }
+
+    /// Such turns need a store that shows all earlier commits.
+    pub fn has_shared_turns(&self) -> bool {
+        self.readings.iter().any(|(_, reading)| matches!(reading, Reading::Shared(_)))
+    }
+
+    /// The store does not show them, so these rules wait.
+    pub fn stall_shared_turns(&mut self) {
+        let readings = self.readings.iter_mut().map(|(_, reading)| reading);
+        readings
+            .filter(|it| matches!(it, Reading::Shared(_)))
+            .for_each(|it| *it = Reading::Stalled);
     }
 }
 
@@ -192,31 +222,51 @@ impl Wish {
     }
 
     fn read(&self, shard: &mut Shard) -> Reading {
-        if self.congestion.as_ref().is_some_and(|congestion| congestion.lasts(shard, &self.feed)) {
-            return Reading::Congested;
+        let is_congested = self.congestion.as_ref().is_some_and(|it| it.lasts(shard, &self.feed));
+        if let Some(wish) = self.shared {
+            let reading = SharedReading { is_congested, ..SharedReading::default() };
+            return wish
+                .read(&self.feed, reading, shard)
+                .map_or_else(Reading::Unreadable, Reading::Shared);
         }
-        if self.follows.is_some_and(|runner| !shard.may_forward(runner)) {
+        if is_congested {
             return Reading::Congested;
         }
         if let Some(after) = self.looks_after {
             let entries = shard.read_feed(&self.feed, after, ROUND_ENTRIES, READ_BYTES);
             return entries.map_or_else(Reading::Unreadable, Reading::Waiting);
         }
-        if self.has_stranded {
-            match shard.stranded_entries(&self.feed, self.count.min(STRANDED_ENTRIES)) {
-                Ok(Some((peer, entries))) => return Reading::Stranded { peer, entries },
-                Ok(None) => {}
-                Err(error) => return Reading::Unreadable(error),
-            }
-        }
-        match shard.read_feed(&self.feed, 0, self.count, READ_BYTES) {
-            Ok(entries) => {
-                let bytes: usize = entries.iter().map(|entry| entry.message.cost_bytes()).sum();
-                let is_cut = entries.len() >= self.count || bytes >= READ_BYTES;
-                Reading::Entries { is_all: !is_cut && shard.is_feed_synced(&self.feed), entries }
+        match shard.read_page(&self.feed, 0, self.count, READ_BYTES) {
+            Ok((entries, is_all)) => {
+                Reading::Entries { is_all: is_all && shard.is_feed_synced(&self.feed), entries }
             }
             Err(error) => Reading::Unreadable(error),
         }
+    }
+}
+
+impl SharedWish {
+    fn read(
+        self,
+        feed: &str,
+        reading: SharedReading,
+        shard: &mut Shard,
+    ) -> Result<SharedReading, FeedError> {
+        let after = match self {
+            Self::Start => {
+                let own = shard.feeds(feed).into_iter().find(|it| *it.name == *feed);
+                return Ok(SharedReading {
+                    next_seq: Some(own.map_or(0, |it| it.next_seq)),
+                    ..reading
+                });
+            }
+            Self::Page(after) => after,
+            Self::Forward(runner) if shard.may_forward(runner) => 0,
+            Self::Forward(_) | Self::Nothing => return Ok(reading),
+        };
+        let (entries, is_all) = shard.read_page(feed, after, PAGE_ENTRIES, READ_BYTES)?;
+        let is_feed_short = shard.is_feed_short(feed);
+        Ok(SharedReading { after: Some(after), entries, is_all, is_feed_short, ..reading })
     }
 }
 

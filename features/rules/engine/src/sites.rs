@@ -38,7 +38,8 @@ impl History {
     fn with_only(&self, definition: Definition) -> Option<Self> {
         let Version { version, changed_ms, .. } = *self.versions.last()?;
         let rule = serde_json::to_value(definition).ok()?;
-        let versions = vec![Version { version, changed_ms, changed_by: "the hub".into(), rule }];
+        let changed_by = "the hub".into();
+        let versions = vec![Version { version, changed_ms, changed_by, rule, each_node: false }];
         Some(Self { versions, ..*self })
     }
 }

@@ -6,22 +6,27 @@ use std::sync::Arc;
 use outpost_actors::shard::FeedView;
 use outpost_api::features::rules::{RuleEvaluation, RuleExplanation, RuleStatus};
 use outpost_model::{Meter, Observe};
+use outpost_problems::ListedProblem;
 use outpost_rule_sql::Event;
 use outpost_wasm::Runtime;
 use serde_json::json;
 
 use crate::judge::Judge;
-use crate::placement::Placement;
+use crate::placement::Spot;
 use crate::rule::{Condition, Counts, Rule, event_of};
 use crate::{Engine, Program, Sample, Surroundings};
 
 const VERDICTS: [&str; 6] = ["fired", "filtered", "collected", "not_json", "empty", "failed"];
 
-const INCIDENTS: [&str; 13] = [
+const INCIDENTS: [&str; 17] = [
     "commands_withheld",
     "forwarded",
     "spoiled",
     "takeovers",
+    "replayed",
+    "doubles",
+    "copies",
+    "early_releases",
     "own_results",
     "results_refused",
     "quarantines",
@@ -85,7 +90,13 @@ impl Engine {
         self.rules.values().filter_map(failed).collect()
     }
 
-    /// Whether a rule runs once in the cluster, and is between two runners.
+    pub fn problems_of_shared_rules(&self, now_ms: u64) -> Vec<ListedProblem> {
+        let of_rule =
+            |rule: &Rule| Some(rule.share.as_ref()?.problems(rule.name(), &self.cluster, now_ms));
+        self.rules.values().filter_map(of_rule).flatten().collect()
+    }
+
+    /// Whether a rule is shared, and between two runners.
     pub fn is_choosing(&self, name: &str) -> bool {
         self.rule(name).is_some_and(|rule| matches!(self.condition(rule), Condition::Choosing(_)))
     }
@@ -124,6 +135,18 @@ impl Engine {
         rule.condition(&self.settings, &self.catalog)
     }
 
+    /// The node that runs a rule for this one and for others.
+    fn runner<'e>(&'e self, rule: &'e Rule) -> Option<&'e str> {
+        let is_once = |program: Arc<Program>| program.definition().once;
+        match &rule.share {
+            Some(share) => share.runner().filter(|_| rule.enabled),
+            None => rule
+                .runnable(&self.settings, &self.catalog)
+                .is_ok_and(is_once)
+                .then_some(&self.settings.node),
+        }
+    }
+
     fn missing_node(&self, rule: &Rule) -> Option<String> {
         let program = rule.program.as_ref().ok().filter(|_| rule.enabled)?;
         self.cluster.missing_node(program, &self.settings.node)
@@ -145,7 +168,8 @@ impl Engine {
             rule: rule.program.as_ref().ok().map(|program| json!(program.definition())),
             state: condition.name().to_owned(),
             cause: condition.cause().map(str::to_owned).or_else(|| self.missing_node(rule)),
-            runner: rule.placement.as_ref().and_then(Placement::runner).map(str::to_owned),
+            shared: rule.share.is_some() || rule.spot == Spot::AtOutput,
+            runner: self.runner(rule).map(str::to_owned),
             absent_nodes: absent.into_iter().flatten().map(str::to_owned).collect(),
             last_error: rule.last_error.clone(),
             counts: counts.collect(),
@@ -165,8 +189,11 @@ impl Engine {
             Condition::Disabled => {
                 format!("the rule is disabled; `outpost rule enable {name}` starts it")
             }
-            Condition::Elsewhere => match rule.placement.as_ref().and_then(Placement::runner) {
+            Condition::Elsewhere => match self.runner(rule) {
                 Some(runner) => format!("the rule runs on {runner}; ask that node"),
+                None if rule.spot == Spot::AtOutput => {
+                    "the rule runs on the member that has the device for its command".to_owned()
+                }
                 None if rule
                     .program
                     .as_ref()
@@ -225,7 +252,7 @@ fn summary(rule: &Rule, program: &Program) -> String {
             "the rule has rejected no message: {fired} fired, {collected} went into windows, {failed} failed, {own} were its own results"
         );
     }
-    let scope = if program.definition().cluster || program.definition().once {
+    let scope = if program.definition().cluster || rule.share.is_some() {
         ""
     } else {
         "; a rule runs on the node that accepts the message"
@@ -252,6 +279,7 @@ mod tests {
             sites: vec!["region=north".to_owned()],
             cluster: true,
             once: true,
+            each_node: true,
         });
         let definition: Definition = serde_json::from_value(described.clone()).unwrap();
         assert_eq!(json!(definition), described);

@@ -54,6 +54,11 @@ impl Publisher {
 }
 
 impl Strikes {
+    /// For a shared rule. It cannot see whose messages wait at the other members, so one device never quarantines it.
+    pub fn of_shared_rule() -> Self {
+        Self { waiting_seq: Some(u64::MAX), ..Self::default() }
+    }
+
     /// Returns the length of the quarantine, if one begins.
     pub fn handle_failure(&mut self, from: Publisher, cause: &str, now_ms: u64) -> Option<u64> {
         if self.last_failed.replace(from) != Some(from) {

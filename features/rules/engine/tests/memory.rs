@@ -128,7 +128,8 @@ fn a_trial_with_templates_takes_less_than_three_times_the_payload() {
         aside_messages_max: None,
         takeover_ms: 1,
         backlog_wait_ms: 1,
-        is_public: false,
+        seat: outpost_rule_engine::Seat::Lone,
+        pool: BTreeSet::new(),
     };
     let trial = Engine::new(settings).trial();
     let payload = array(r#"{"v":1}"#);

@@ -263,6 +263,11 @@ impl Plan {
         self.program.as_ref().is_some_and(|program| program.has_window())
     }
 
+    /// No window with a message of this time ends later. `None`: the clock ends no window of the rule.
+    pub fn last_window_end_ms(&self, time_ms: u64) -> Option<u64> {
+        self.program.as_ref()?.last_window_end_ms(time_ms)
+    }
+
     /// Whether all messages of the rule go into the same windows, because `GROUP BY` has no keys.
     pub fn has_one_group(&self) -> bool {
         self.program.as_ref().is_some_and(|program| program.has_one_group())

@@ -170,8 +170,9 @@ fn summary(one: &RuleStatus, advice: Option<&String>) -> String {
 /// The nodes that run a rule.
 fn place(one: &RuleStatus) -> String {
     let rule = RuleDefinition::of(one.rule.as_ref());
-    match (rule.once, &one.runner) {
+    match (rule.once || one.shared, &one.runner) {
         (true, Some(runner)) => format!("{} (once)", one_line(runner)),
+        (true, None) if one.state == "elsewhere" => "its device's node".to_owned(),
         (true, None) => "none (once)".to_owned(),
         _ if !rule.sites.is_empty() => format!("sites {}", one_line(&rule.sites.join(" "))),
         _ if rule.nodes.is_empty() => "all".to_owned(),

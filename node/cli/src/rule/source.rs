@@ -66,9 +66,12 @@ pub struct Source {
     /// Also read the messages of other nodes; needs --on with one node, or --site
     #[arg(long)]
     cluster: bool,
-    /// Run on one node for the messages of all nodes; another node takes over when that one is lost
+    /// Run on one node for the messages of all members, also without a state, and on each side of a cut
     #[arg(long, conflicts_with = "cluster", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     once: Option<bool>,
+    /// Give each node its own state and timers, for the messages that it accepts
+    #[arg(long, conflicts_with_all = ["cluster", "once", "on", "sites"], value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    each_node: Option<bool>,
 }
 
 impl Source {
@@ -116,13 +119,20 @@ impl Source {
             ("nodes", (!self.on.is_empty()).then(|| self.on.clone().into())),
             ("cluster", self.cluster.then_some(true.into())),
             ("once", self.once.map(Value::from)),
+            ("each_node", self.each_node.map(Value::from)),
         ];
         for (member, value) in flags {
             value.into_iter().for_each(|value: Value| rule[member] = value);
         }
-        // The flag replaces the `once` of the stored rule.
-        if let Some(members) = rule.as_object_mut().filter(|_| self.cluster) {
-            members.remove("once");
+        // Each of these flags replaces the place of the stored rule.
+        let replaced: &[&str] = match (self.cluster, self.once, self.each_node) {
+            (true, ..) => &["once", "each_node"],
+            (_, Some(true), _) => &["each_node"],
+            (.., Some(true)) => &["once", "nodes", "cluster"],
+            _ => &[],
+        };
+        if let Some(members) = rule.as_object_mut() {
+            members.retain(|name, _| !replaced.contains(&name.as_str()));
         }
         Ok(rule)
     }

@@ -26,8 +26,8 @@ section! {
         /// Failed messages that one rule keeps aside. The oldest is then dropped (`outpost_rules_aside_dropped_total`).
         /// Left out: the failed messages of all rules may take an eighth of the disk space for the node.
         pub aside_messages_max: Option<u64> = None, if Range(1, 1_000_000_000), applies Now;
-        /// Seconds for which the nodes wait for the absent node of a rule with `--once` or of a kind of entities, before another one takes
-        /// over (`outpost_rules_takeovers_total`). Lower: a restart moves the rule, which loses its state; higher: results pause for longer.
+        /// Seconds for which the nodes wait for the absent runner of a shared rule or of a kind of entities, before another one takes
+        /// over (`outpost_rules_takeovers_total`). Lower: a short cut gives two runners; higher: results pause for longer.
         pub takeover_s: usize = 10, if Range(1, 86_400), applies Now;
         /// Seconds for which a window waits for the absent node that its messages are from. The window then closes, and the
         /// backlog gives a second result (`outpost_rules_windows_incomplete_total`). Higher: the last window of a lost site comes later.

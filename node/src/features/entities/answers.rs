@@ -3,11 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use outpost_api::Paging;
 use outpost_api::features::entities::{
-    AsideEntityMessage, Entity, EntityCount, EntityReminder, KindFigures, ParkedList,
+    AsideEntityMessage, DroppedList, DroppedPage, Entity, EntityCount, EntityReminder, KindFigures,
+    ParkedList,
 };
-use outpost_entities::{AsideView, KeyView, KindJob, Order, Summary, read_key, read_troubles};
-use outpost_keyed::{Rows, Standing, Unreadable};
+use outpost_entities::{
+    AsideView, KeyView, KindJob, Order, Summary, read_key, read_keys, read_troubles,
+};
+use outpost_keyed::{Rows, Scoped, Standing, Unreadable};
 use outpost_model::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,6 +30,8 @@ pub(super) const SUBJECT: &str = "entities";
 const ANSWER_WAIT: Duration = Duration::from_secs(8);
 
 const LISTED: usize = 100;
+/// A state may have a megabyte.
+const DROPPED_PAGE: usize = 32;
 const PAYLOAD_BYTES: usize = 1_000;
 
 /// Its JSON form is part of the wire between nodes.
@@ -110,6 +116,31 @@ impl Shared {
                 format!("a program still has the kind {}; remove it there first", slot.kind),
             )),
         }
+    }
+
+    pub(super) async fn dropped(
+        &self,
+        slot: &Slot,
+        DroppedPage { after, limit }: DroppedPage,
+    ) -> Result<DroppedList, ApiError> {
+        let paging = Paging::new(None, limit.or(Some(DROPPED_PAGE)), DROPPED_PAGE);
+        let limit = paging.map_err(ApiError::bad_request)?.limit;
+        let (sender, answer) = oneshot::channel();
+        slot.send(Event::Read(Box::new(move |kind, rows| {
+            let keys =
+                |rows: Scoped<'_>| read_keys(&rows, after.as_deref(), limit, kind.job.time_ms());
+            _ = sender.send(kind.job.dropped(rows).map(keys));
+        })));
+        let none =
+            || format!("this node has no dropped state of {}; ask the other members", slot.kind);
+        let keys = answer.await.map_err(|_| ApiError::unavailable(unavailable(slot).1))?;
+        let keys =
+            keys.ok_or_else(|| ApiError::new(404, none()))?.map_err(ApiError::unavailable)?;
+        let next = keys.get(limit - 1).map(|last| last.key.clone());
+        Ok(DroppedList {
+            entities: keys.into_iter().map(|it| entity(it, &self.name)).collect(),
+            next,
+        })
     }
 
     async fn figures(&self, slot: &Slot) -> Answer {

@@ -8,7 +8,6 @@
 
 mod answers;
 mod hangs;
-mod links;
 mod outputs;
 mod plans;
 mod problems;
@@ -25,10 +24,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use actix_web::web::{Data, ServiceConfig};
+use bytes::Bytes;
 use futures_util::future::join_all;
 use outpost_actors::tree::{ChildSpec, TaskGroup, TreeMsg};
 use outpost_entities::Program;
-use outpost_model::Meter;
+use outpost_model::{Meter, NodeId};
 use outpost_problems::ListedProblem;
 use outpost_store::disk::DiskStore;
 use parking_lot::Mutex;
@@ -36,7 +36,8 @@ use ractor::ActorRef;
 use tokio::sync::Notify;
 
 pub use self::outputs::message_of;
-use self::slot::{Slot, Status};
+use self::slot::{Event, Slot, Status};
+use crate::cluster::jobs::{JobLinks, JobListener};
 use crate::cluster::links::LinkPart;
 use crate::cluster::peers::Peers;
 use crate::config::LiveConfig;
@@ -66,7 +67,7 @@ struct Shared {
     name: String,
     programs: BTreeMap<String, Arc<Program>>,
     slots: Mutex<BTreeMap<String, Arc<Slot>>>,
-    links: links::Links,
+    links: Arc<JobLinks>,
     /// The plans have to be made again.
     review: Notify,
     /// An operator has deleted a kind, so this member's row changes.
@@ -84,12 +85,16 @@ struct Shared {
 }
 
 impl EntityFeature {
-    pub(crate) fn new(node: &Context<'_>, programs: &[Arc<Program>]) -> Self {
+    pub(crate) fn new(
+        node: &Context<'_>,
+        programs: &[Arc<Program>],
+        links: &Arc<JobLinks>,
+    ) -> Self {
         let shared = Arc::new(Shared {
             name: node.config.node.name.clone(),
             programs: programs.iter().map(|it| (it.name.clone(), Arc::clone(it))).collect(),
             slots: Mutex::default(),
-            links: links::Links::default(),
+            links: Arc::clone(links),
             review: Notify::new(),
             erased: Notify::new(),
             is_ready: AtomicBool::new(false),
@@ -102,6 +107,7 @@ impl EntityFeature {
             shadows: node.shadows.clone(),
             store: Arc::downgrade(node.store),
         });
+        links.add_listener(Arc::<Shared>::downgrade(&shared));
         node.peers.serve(answers::SUBJECT, Arc::<Shared>::downgrade(&shared));
         Self { shared, tasks: TaskGroup::default() }
     }
@@ -118,6 +124,21 @@ impl Shared {
 
     fn wake_all(&self) {
         self.all_slots().iter().for_each(|slot| slot.signal.notify_one());
+    }
+}
+
+impl JobListener for Shared {
+    fn handle_link(&self, peer: NodeId, is_up: bool) {
+        self.all_slots().iter().for_each(|slot| slot.send(Event::Link(peer, is_up)));
+    }
+
+    /// A job that opens later greets its peers.
+    fn handle_frame(&self, peer: NodeId, job: &str, frame: &Bytes) {
+        match self.slot(job) {
+            Some(slot) if frame.is_empty() => slot.send(Event::Link(peer, true)),
+            Some(slot) => slot.send(Event::Frame(peer, frame.clone())),
+            None => {}
+        }
     }
 }
 
@@ -158,7 +179,7 @@ impl Feature for EntityFeature {
     }
 
     fn link_part(&self) -> Option<Arc<dyn LinkPart>> {
-        Some(self.shared.clone())
+        Some(self.shared.links.clone())
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {

@@ -12,6 +12,7 @@ use outpost_system::beat;
 
 use super::slot::Slot;
 use super::{FEEDS, Shared};
+use crate::cluster::jobs;
 
 /// Each write that a full disk refuses has a line in the log.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
@@ -33,12 +34,7 @@ impl Shared {
     }
 
     pub(super) fn seat(&self) -> Seat {
-        match &self.live.borrow().cluster {
-            None => Seat::Lone,
-            Some(_) if self.leaves.is_leaf() => Seat::Leaf,
-            Some(cluster) if cluster.advertise.is_some() => Seat::Pool,
-            Some(_) => Seat::Site,
-        }
+        jobs::seat(&self.live.borrow(), &self.leaves)
     }
 
     async fn run_kinds(&self) {

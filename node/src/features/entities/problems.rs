@@ -197,7 +197,9 @@ fn loss(kind: &str, count: u64) -> ListedProblem {
         SUBJECT,
         format!("state of {kind}"),
         cause,
-        "check the state, and send those messages again",
+        format!(
+            "send those messages again; `outpost entity dropped {kind}` prints a state that had them, at the member that kept it"
+        ),
     );
     ListedProblem { past: true, ..found }
 }

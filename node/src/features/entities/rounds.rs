@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use outpost_actors::ports::FEED_CLIENTS;
 use outpost_actors::shard::{DrainPhase, FeedEntry, FeedError, FeedSpec, NodesView, Shard};
 use outpost_bridge::age;
 use outpost_entities::{KindJob, Letter, Plan, Round};
@@ -191,17 +190,9 @@ impl<'a> Rounds<'a> {
         let is_shared = self.plan.is_shared;
         let read = move |shard: &mut Shard, now| {
             spec.into_iter().for_each(|spec| shard.open_feed(&feed, &spec, now));
-            let read = |after| {
-                let entries = shard.read_feed(&feed, after, PAGE_ENTRIES, PAGE_BYTES)?;
-                let bytes: usize = entries.iter().map(|entry| entry.message.cost_bytes()).sum();
-                let is_cut = entries.len() >= PAGE_ENTRIES || bytes >= PAGE_BYTES;
-                Ok((entries, !is_cut))
-            };
+            let read = |after| shard.read_page(&feed, after, PAGE_ENTRIES, PAGE_BYTES);
             let entries = after.map(read).transpose()?;
-            let queue = is_shared.then(|| shard.queue(&format!("{FEED_CLIENTS}{feed}"))).flatten();
-            let is_feed_short = queue.is_some_and(|it| {
-                it.queued > it.messages_limit / 2 || it.queued_bytes > it.bytes_limit / 2
-            });
+            let is_feed_short = is_shared && shard.is_feed_short(&feed);
             let congestion = congested.and_then(|topic| outputs::congestion(shard, &topic, &feed));
             let stamp_ms = shard.time(now).stamp.ms();
             Ok::<_, FeedError>(Facts {

@@ -7,8 +7,8 @@ use actix_web::web::{self, Data, Path, Query, ServiceConfig};
 use futures_util::future::join_all;
 use outpost_api::features::devices::Removal;
 use outpost_api::features::entities::{
-    DiscardAside, EntityKey, EntitySelection, GetEntity, KindList, KindStatus, ListKinds,
-    ListParked, RemoveEntity, RemoveKind, RetryParked,
+    DiscardAside, DroppedPage, EntityKey, EntitySelection, GetEntity, KindList, KindStatus,
+    ListDropped, ListKinds, ListParked, RemoveEntity, RemoveKind, RetryParked,
 };
 use outpost_keyed::Standing;
 use serde_json::json;
@@ -35,6 +35,11 @@ pub(super) fn all(api: &mut ServiceConfig) {
                 .get(show)
                 .delete(delete)
                 .default_service(only("GET, DELETE")),
+        )
+        .service(
+            web::resource("/api/v1/entities/{kind}/dropped")
+                .get(dropped)
+                .default_service(only("GET")),
         )
         .service(
             web::resource("/api/v1/entities/{kind}/parked")
@@ -72,6 +77,11 @@ async fn show(shared: Data<Shared>, kind: Path<String>, query: Query<EntityKey>)
 async fn delete(shared: Data<Shared>, kind: Path<String>, query: Query<EntityKey>) -> Reply {
     let question = Question::Delete(query.into_inner().key.unwrap_or_default());
     Ok(answer::<RemoveEntity>(&within(shared.ask(&kind, question)).await??))
+}
+
+async fn dropped(shared: Data<Shared>, kind: Path<String>, page: Query<DroppedPage>) -> Reply {
+    let slot = shared.known(&kind)?;
+    Ok(answer::<ListDropped>(&within(shared.dropped(&slot, page.into_inner())).await??))
 }
 
 async fn parked(shared: Data<Shared>, kind: Path<String>) -> Reply {

@@ -35,6 +35,8 @@ pub(super) struct Names {
     peers: Peers,
     data_thread: DataThreadHandle,
     others: RwLock<Owners>,
+    /// The roots in the row of this member.
+    own: RwLock<Owners>,
 }
 
 /// The treatment of a command by a device of this node.
@@ -54,14 +56,20 @@ impl Names {
             peers: node.peers.clone(),
             data_thread: node.data_thread.clone(),
             others: RwLock::default(),
+            own: RwLock::default(),
         };
         *names.others.write() = names.read(|name| name != names.node);
+        *names.own.write() = names.read(|name| name == names.node);
         Arc::new(names)
     }
 
     /// Whether another member has a device for this topic.
     pub fn is_elsewhere(&self, topic: &str) -> bool {
         self.owners(topic).is_some()
+    }
+
+    pub fn is_here(&self, topic: &str) -> bool {
+        roots_of(topic).any(|root| self.own.read().contains_key(root))
     }
 
     /// `accepted_at` is the node that has accepted the command.
@@ -98,6 +106,7 @@ impl Names {
         loop {
             let devices = hardware.devices();
             self.write_row(&devices).await;
+            *self.own.write() = self.read(|name| name == self.node);
             let members = self.peers.names().await;
             let others = self.read(|name| name != self.node && members.contains(name));
             let before = std::mem::replace(&mut *self.others.write(), others);
@@ -150,11 +159,9 @@ impl Names {
         owners
     }
 
-    /// The topic has one or two levels behind the root.
     fn owners(&self, topic: &str) -> Option<BTreeSet<String>> {
         let others = self.others.read();
-        let mut ends = topic.rmatch_indices('/').take(2);
-        ends.find_map(|(end, _)| others.get(&topic[..end])).cloned()
+        roots_of(topic).find_map(|root| others.get(root)).cloned()
     }
 }
 
@@ -164,4 +171,9 @@ fn root(device: &DeviceStatus) -> String {
 
 fn list(names: &BTreeSet<String>) -> String {
     Vec::from_iter(names.iter().map(String::as_str)).join(", ")
+}
+
+/// A topic has one or two levels behind its root.
+fn roots_of(topic: &str) -> impl Iterator<Item = &str> {
+    topic.rmatch_indices('/').take(2).map(|(end, _)| &topic[..end])
 }

@@ -25,6 +25,10 @@ impl WiredPlant for NodePlant {
         self.names.is_elsewhere(topic)
     }
 
+    fn is_here(&self, topic: &str) -> bool {
+        self.names.is_here(topic)
+    }
+
     fn reported(&self, name: &str) -> Option<Map<String, Value>> {
         // Most shadows are those of other devices.
         name.contains(':').then_some(())?;

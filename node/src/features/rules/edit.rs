@@ -6,6 +6,7 @@ use std::time::Duration;
 use outpost_rule_engine::{Definition, History, Program, check_name};
 
 use super::{ROWS, RuleFeature};
+use crate::cluster::jobs;
 use crate::http::error::ApiError;
 use crate::sites;
 use crate::system::{clock, random};
@@ -72,13 +73,11 @@ impl RuleFeature {
         history.push(&program, by, clock::now().wall_ms, random::random_u64());
         history.enabled &= !program.definition().disabled;
         self.store(name, Some(&history)).await?;
-        let is_cluster = self.0.live.borrow().cluster.is_some();
-        let advice =
-            program.advice_for_cluster().filter(|_| is_cluster && !self.0.leaves.is_leaf());
-        Ok((advice, warnings))
+        let seat = jobs::seat(&self.0.live.borrow(), &self.0.leaves);
+        Ok((program.advice_for_cluster(seat), warnings))
     }
 
-    /// Waits briefly until a rule that runs once has a node, so that the answer to a change can name the node.
+    /// Waits briefly until a shared rule has a runner, so that the answer to a change can name the node.
     pub(super) async fn chosen(&self, name: &str) {
         for _ in 0..CHOICE_LOOKS {
             let name = name.to_owned();

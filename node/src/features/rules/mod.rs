@@ -3,10 +3,12 @@
 //! ```text
 //!  routes ─▶ registry ◀─▶ peers
 //!               └─▶ rounds: engine ◀─▶ shard ─▶ shadow_writer ─▶ hub
-//!                                         └─▶ remedies ─▶ devices, here and at peers
+//!                            ▲▼ frames    └─▶ remedies ─▶ devices, here and at peers
+//!                           links
 //! ```
 
 mod edit;
+mod links;
 pub mod modules;
 mod remedies;
 mod rounds;
@@ -28,7 +30,8 @@ use outpost_actors::shard::FeedView;
 use outpost_actors::tree::ChildSpec;
 use outpost_api::features::sites::SiteItem;
 use outpost_devices::{Removal, Scope};
-use outpost_model::{Meter, Observe};
+use outpost_model::{Meter, NodeId, Observe};
+use outpost_pool::Pool;
 use outpost_problems::ListedProblem;
 use outpost_rule_engine::{Engine, RULE_FEEDS, Settings};
 use outpost_rule_sql::StateLimits;
@@ -38,6 +41,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::auth::devices::Devices;
+use crate::cluster::jobs::{self, JobLinks};
 use crate::cluster::peers::Peers;
 use crate::config::Config;
 use crate::feature::{Clearing, Configured, Context, Feature, WiredDevices, WiredPlant};
@@ -52,6 +56,9 @@ use crate::system::blocking::spawn_blocking;
 const ROLE: &str = "rules";
 
 const OPEN_LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// The time that a stop waits for the shared rules to move, and for their runners to take this node's messages.
+const STOP_WAIT: Duration = Duration::from_secs(5);
 
 /// The prefix of the rules' rows in the registry.
 const ROWS: &str = "rule/";
@@ -73,6 +80,9 @@ struct Shared {
     clearings: AtomicU64,
     /// An engine has been opened in this process.
     has_opened: AtomicBool,
+    links: Arc<JobLinks>,
+    /// For the next round. Each peer waits for an answer before it sends more, so the frames are few.
+    events: Mutex<Vec<links::Event>>,
     live: LiveConfig,
     modules: watch::Receiver<Catalog>,
     registry: Registry,
@@ -100,10 +110,10 @@ impl RuleFeature {
     pub(crate) fn new(
         node: &Context<'_>,
         modules: &modules::Modules,
-        wired: WiredDevices,
-        plant: Arc<dyn WiredPlant>,
+        (wired, plant): (WiredDevices, Arc<dyn WiredPlant>),
+        links: &Arc<JobLinks>,
     ) -> Self {
-        let engine = Engine::new(settings(node.config));
+        let engine = Engine::new(settings(node.config, node.leaves, node.registry));
         let shared = Arc::new(Shared {
             running: Mutex::new(Running { engine, is_open: false, waiting: Vec::new() }),
             signal: node.data_thread.feed_signal(RULE_FEEDS),
@@ -113,6 +123,8 @@ impl RuleFeature {
             refused: AtomicU64::new(0),
             clearings: AtomicU64::new(0),
             has_opened: AtomicBool::new(false),
+            links: Arc::clone(links),
+            events: Mutex::default(),
             live: node.live.clone(),
             modules: modules.catalog(),
             registry: node.registry.clone(),
@@ -125,6 +137,7 @@ impl RuleFeature {
             checker: Arc::new(wiring::Checker(Arc::clone(&plant))),
             plant,
         });
+        links.add_listener(Arc::<Shared>::downgrade(&shared));
         node.peers.serve(wiring::SUBJECT, Arc::<wiring::Checker>::downgrade(&shared.checker));
         node.peers.serve(remedies::DISCONNECT, Arc::<Shared>::downgrade(&shared));
         Self(shared)
@@ -157,6 +170,17 @@ impl Feature for RuleFeature {
         vec![task.with_role(ROLE)]
     }
 
+    fn stop(&self) -> BoxFuture<'_, ()> {
+        let rest = async {
+            self.briefly(|running| running.engine.begin_stop()).await;
+            self.0.signal.notify_one();
+            while !self.briefly(|it| !it.is_open || it.engine.is_at_rest()).await {
+                tokio::time::sleep(OPEN_LOOK_EVERY).await;
+            }
+        };
+        Box::pin(async { _ = tokio::time::timeout(STOP_WAIT, rest).await })
+    }
+
     fn routes(&self, api: &mut ServiceConfig) {
         routes::all(api.app_data(Data::new(self.clone())));
     }
@@ -187,6 +211,7 @@ impl Feature for RuleFeature {
                 outpost_problems::features::stray_rules(strays.await),
                 outpost_problems::features::rules(&rules),
                 outpost_problems::features::failed_rules(failed),
+                self.briefly(move |it| it.engine.problems_of_shared_rules(now_ms)).await,
             ]
             .concat()
         })
@@ -258,7 +283,9 @@ fn sink_names(config: &Config) -> BTreeSet<String> {
     config.sink.iter().map(|sink| sink.name.clone()).collect()
 }
 
-fn settings(config: &Config) -> Settings {
+fn settings(config: &Config, leaves: &Leaves, registry: &Registry) -> Settings {
+    let pool = registry.read(Pool::read);
+    let others = pool.members().filter(|name| *name != config.node.name);
     let limits = &config.rules;
     Settings {
         node: config.node.name.clone(),
@@ -273,6 +300,7 @@ fn settings(config: &Config) -> Settings {
         aside_messages_max: limits.aside_messages_max,
         backlog_wait_ms: limits.backlog_wait_s as u64 * 1_000,
         takeover_ms: limits.takeover_s as u64 * 1_000,
-        is_public: config.cluster.as_ref().is_some_and(|cluster| cluster.advertise.is_some()),
+        seat: jobs::seat(config, leaves),
+        pool: others.map(NodeId::from_name).collect(),
     }
 }

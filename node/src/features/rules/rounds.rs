@@ -9,7 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use outpost_actors::shard::{FeedSpec, Shard};
-use outpost_rule_engine::{Commit, Engine, RULE_FEEDS, Receipt, SINK_FEEDS, Settings};
+use outpost_pool::OFFER_ROWS;
+use outpost_rule_engine::{
+    Commit, Engine, Frame, Input, Owner, RULE_FEEDS, Receipt, SINK_FEEDS, Settings,
+};
 use outpost_wasm::Catalog;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -17,6 +20,7 @@ use tracing::info;
 
 use super::surroundings::NodeSurroundings;
 use super::{ROWS, RuleFeature, Shared, settings};
+use crate::config::{Config, Durability};
 use crate::mqtt::data_thread::Durable;
 use crate::reload::LiveConfig;
 use crate::system::clock;
@@ -35,10 +39,22 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 struct Sources {
     rows: watch::Receiver<u64>,
     rows_of_hub: watch::Receiver<u64>,
+    pool: watch::Receiver<u64>,
     modules: watch::Receiver<Catalog>,
     live: LiveConfig,
     /// The wait for a commit that a slow or stalled disk has not taken yet.
     unwritten: Option<Durable>,
+    outbox: Outbox,
+}
+
+/// The frames that wait for the disk.
+#[derive(Default)]
+struct Outbox {
+    frames: Vec<Frame>,
+    /// The monotonic time since which the disk is behind.
+    since_ms: Option<u64>,
+    /// The other members were told to count this one as absent.
+    is_absent: bool,
 }
 
 impl RuleFeature {
@@ -50,9 +66,10 @@ impl RuleFeature {
             let had_rules = self.briefly(|running| {
                 running.waiting.clear();
                 running.is_open = false;
-                running.engine.has_rules()
+                (running.engine.has_rules(), running.engine.farewells())
             });
-            let had_rules = had_rules.await;
+            let (had_rules, farewells) = had_rules.await;
+            self.0.send(farewells);
             sleep(REOPEN_AFTER).await;
             if had_rules && last_cause != why.to_string() {
                 last_cause = why.to_string();
@@ -65,9 +82,11 @@ impl RuleFeature {
         let mut sources = Sources {
             rows: self.0.registry.watch(ROWS),
             rows_of_hub: self.0.registry.watch(outpost_sites::RULE_ROWS),
+            pool: self.0.registry.watch(OFFER_ROWS),
             modules: self.0.modules.clone(),
             live: self.0.live.clone(),
             unwritten: None,
+            outbox: Outbox::default(),
         };
         self.open(&mut sources).await?;
         loop {
@@ -89,7 +108,7 @@ impl RuleFeature {
         } else {
             data_thread.with_durable(read).await
         }?;
-        let settings = settings(&sources.live.borrow_and_update());
+        let settings = self.0.settings(&sources.live.borrow_and_update());
         self.open_sink_feeds(&settings).await?;
         let catalog = sources.modules.borrow_and_update().clone();
         self.blocking(move |shared| {
@@ -103,6 +122,7 @@ impl RuleFeature {
             shared.plant.plant().set_holders(engine.holders());
             running.engine = engine;
             running.is_open = true;
+            shared.begin_links();
             shared.has_opened.store(true, Relaxed);
             Ok(())
         })
@@ -117,8 +137,12 @@ impl RuleFeature {
             sources.unwritten = None;
             outcome?;
         }
+        self.send_frames(sources).await;
         let is_behind = sources.unwritten.is_some();
+        let shared = Arc::clone(&self.0);
         let request = self.briefly(move |running| {
+            shared.pass_events(&mut running.engine);
+            running.engine.find_owners(|topic| shared.owner_of(topic));
             running.engine.set_disk_behind(is_behind);
             running.engine.request(clock::now().mono_ms)
         });
@@ -132,15 +156,14 @@ impl RuleFeature {
             self.trim_aside(room_bytes).await?;
             self.trim_states().await;
         }
-        let commit = if input.has_turns() {
-            self.blocking(|shared| {
-                shared.running.lock().engine.run(input, &mut NodeSurroundings::new(shared))
-            })
-            .await
+        let mut commit = if input.has_turns() {
+            self.blocking(|shared| shared.run(input)).await
         } else {
             self.briefly(|running| running.engine.run_without_turns(input)).await
         };
+        sources.outbox.frames.append(&mut commit.take_frames());
         let receipt = self.apply(commit, &mut sources.unwritten).await?;
+        self.send_frames(sources).await;
         let is_behind = sources.unwritten.is_some();
         let next_ms = self.briefly(move |running| {
             running.engine.handle_receipt(receipt, clock::now().mono_ms);
@@ -178,6 +201,26 @@ impl RuleFeature {
         let receipt;
         (receipt, *unwritten) = self.0.data_thread.with_durable_within(patience, apply).await?;
         Ok(receipt?)
+    }
+
+    /// While the disk takes no write, the other members count this one as absent.
+    async fn send_frames(&self, sources: &mut Sources) {
+        let outbox = &mut sources.outbox;
+        if sources.unwritten.is_none() {
+            let Outbox { frames, is_absent, .. } = std::mem::take(outbox);
+            self.0.send(frames);
+            if is_absent {
+                self.0.begin_links();
+                self.0.signal.notify_one();
+            }
+            return;
+        }
+        let now_ms = clock::now().mono_ms;
+        let takeover_ms = sources.live.borrow().rules.takeover_s as u64 * 1_000;
+        if !outbox.is_absent && now_ms >= *outbox.since_ms.get_or_insert(now_ms) + takeover_ms {
+            outbox.is_absent = true;
+            self.0.send(self.briefly(|running| running.engine.farewells()).await);
+        }
     }
 
     async fn trim_aside(&self, room_bytes: u64) -> Result<(), Failure> {
@@ -222,8 +265,8 @@ impl RuleFeature {
     }
 
     async fn follow(&self, sources: &mut Sources) -> Result<(), Failure> {
-        if let Some(config) = news(&mut sources.live) {
-            let settings = settings(&config);
+        if news(&mut sources.pool).is_some() | news(&mut sources.live).is_some() {
+            let settings = self.0.settings(&sources.live.borrow());
             self.open_sink_feeds(&settings).await?;
             self.briefly(|running| running.engine.set_settings(settings)).await;
         }
@@ -248,6 +291,7 @@ impl RuleFeature {
             () = sleep(Duration::from_millis(wait_ms.unwrap_or(0))), if wait_ms.is_some() => {}
             Ok(()) = sources.rows.changed() => sources.rows.mark_changed(),
             Ok(()) = sources.rows_of_hub.changed() => sources.rows_of_hub.mark_changed(),
+            Ok(()) = sources.pool.changed() => sources.pool.mark_changed(),
             Ok(()) = sources.modules.changed() => sources.modules.mark_changed(),
             Ok(()) = sources.live.changed() => sources.live.mark_changed(),
         }
@@ -255,6 +299,24 @@ impl RuleFeature {
 }
 
 impl Shared {
+    fn settings(&self, config: &Config) -> Settings {
+        settings(config, &self.leaves, &self.registry)
+    }
+
+    fn owner_of(&self, topic: &str) -> Option<Owner> {
+        let other = || self.plant.is_elsewhere(topic).then_some(Owner::Other);
+        self.plant.is_here(topic).then_some(Owner::ThisNode).or_else(other)
+    }
+
+    fn run(&self, mut input: Input) -> Commit {
+        // Without acknowledgements from the disk, the last commit may not be readable yet.
+        let needs_sync = self.live.borrow().listen.mqtt.durability != Durability::Disk;
+        if needs_sync && input.has_shared_turns() && self.store.sync_unless_stalled().is_err() {
+            input.stall_shared_turns();
+        }
+        self.running.lock().engine.run(input, &mut NodeSurroundings::new(self))
+    }
+
     fn stored_rules(&self) -> BTreeMap<String, Bytes> {
         let rows = self.registry.scan(ROWS, None, usize::MAX).into_iter();
         let own = rows.map(|(key, row)| (key[ROWS.len()..].to_owned(), row));

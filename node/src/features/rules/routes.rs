@@ -227,11 +227,11 @@ async fn audited(
 }
 
 async fn details(rules: &Rules, name: &str) -> Result<RuleDetails, ApiError> {
-    let shown = |Version { version, changed_ms, changed_by, rule }| RuleVersion {
-        version,
-        changed_ms,
-        changed_by,
-        rule,
+    let shown = |Version { version, changed_ms, changed_by, mut rule, each_node }| {
+        if let Some(members) = rule.as_object_mut().filter(|_| each_node) {
+            members.insert("each_node".to_owned(), true.into());
+        }
+        RuleVersion { version, changed_ms, changed_by, rule }
     };
     let versions = rules.history(name)?.versions.into_iter().map(shown).collect();
     let status = status(rules, Some(name.to_owned())).await?.pop().ok_or_else(|| unknown(name))?;

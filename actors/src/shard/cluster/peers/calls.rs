@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use outpost_membership::frame::InterestSync;
 use outpost_model::{Message, NodeId};
 
@@ -174,11 +173,6 @@ impl Shard {
     /// The reader of the feeds of rules gets an [`Event::Feed`](crate::shard::Event::Feed) when the view of a peer changes.
     pub fn nodes(&self) -> NodesView {
         self.peers.nodes_view(&self.departures, &self.config)
-    }
-
-    /// Sends the roles of this node to all peers, and on each later link. The shard does not read them.
-    pub fn announce_roles(&mut self, roles: Bytes) {
-        self.peers.announce_roles(roles, &mut self.events, &self.config);
     }
 
     /// The hello of a peer has come.

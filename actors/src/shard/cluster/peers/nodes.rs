@@ -1,4 +1,4 @@
-//! The other nodes as clients and rules see them: up, down or forgotten, and their roles in the rules that run once.
+//! The other nodes as clients and rules see them: up, down or forgotten, and whether they have rules.
 //!
 //! A node is down only after [`NODE_AWAY_MS_MAX`] without a path, so a change of the path is no event. The state is stored, so a
 //! restart of this node is no event either. A leaf sees one other node, its hub.
@@ -29,8 +29,6 @@ const PREFIX: &[u8] = b"node_state/";
 pub struct NodesView {
     pub me: NodeId,
     pub phase: DrainPhase,
-    /// The last bytes of [`Shard::announce_roles`](crate::shard::Shard::announce_roles).
-    pub roles: Bytes,
     pub peers: BTreeMap<NodeId, NodeView>,
     pub forgotten: Vec<NodeId>,
 }
@@ -42,11 +40,11 @@ pub struct NodeView {
     pub is_down: bool,
     /// The node has a link now, with or without a relay.
     pub is_linked: bool,
-    /// The node has a link without a relay.
-    pub is_direct: bool,
-    /// The node runs a build without rules, so it takes no part in the rules that run once.
+    /// The lead of the node's stamps over those of this node, once the link has measured it.
+    pub stamps_ahead_ms: Option<i64>,
+    /// The node runs a build without rules, so it takes no part in a shared rule.
     pub lacks_rules: bool,
-    /// The roles that the node has announced on the present link.
+    /// The roles that the node has announced on the present link. Only release 0.3 has any.
     pub roles: Option<Bytes>,
 }
 
@@ -55,7 +53,6 @@ pub(crate) struct Nodes {
     all: BTreeMap<NodeId, Node>,
     /// The earliest `down_at_ms`.
     due_ms: Option<u64>,
-    roles: Bytes,
 }
 
 #[derive(Debug, Default)]
@@ -107,7 +104,7 @@ impl Nodes {
 impl Peers {
     pub(super) fn send_roles(&self, id: NodeId, events: &mut Events, config: &ShardConfig) {
         if config.has_rules {
-            self.send_to_peer(id, PeerFrame::RuleRoles(self.nodes.roles.clone()), events);
+            self.send_to_peer(id, PeerFrame::RuleRoles(Bytes::new()), events);
         }
     }
 
@@ -196,14 +193,13 @@ impl Peers {
                 && was_linked(peer)
                 && (peer.shares_state() || !node.is_some_and(|node| node.has_roles));
             let is_down = !was_linked(peer) || node.is_some_and(|node| node.is_up == Some(false));
-            let is_direct = peer.is_direct();
             (
                 id,
                 NodeView {
                     name: self.peer_name(id),
                     is_down,
                     is_linked: peer.is_up(),
-                    is_direct,
+                    stamps_ahead_ms: peer.link.as_ref().and_then(|link| link.ages_ahead_ms),
                     lacks_rules,
                     roles,
                 },
@@ -212,21 +208,8 @@ impl Peers {
         NodesView {
             me: config.node,
             phase: departures.drain_phase(),
-            roles: self.nodes.roles.clone(),
             peers: self.iter().map(view).collect(),
             forgotten: self.forgotten_peers(),
-        }
-    }
-
-    pub(crate) fn announce_roles(
-        &mut self,
-        roles: Bytes,
-        events: &mut Events,
-        config: &ShardConfig,
-    ) {
-        self.nodes.roles = roles;
-        for id in self.ids().collect::<Vec<_>>() {
-            self.send_roles(id, events, config);
         }
     }
 

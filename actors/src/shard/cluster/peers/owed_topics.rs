@@ -15,23 +15,21 @@ use crate::shard::{Outboxes, ShardJournal};
 const INDEX_ROWS: usize = 256;
 
 impl Peer {
-    /// The first `count_max` messages of a topic with numbers up to `last`.
+    /// The messages of a topic with numbers up to `last`.
     fn owed_on(
         &self,
         topic: TopicId,
-        (last, count_max): (u64, usize),
+        last: u64,
         journal: &ShardJournal,
     ) -> Result<Vec<Owed>, ReadError> {
         let window = self.outbox.iter().take_while(|owed| owed.seq <= last);
-        let mut found: Vec<Owed> =
-            window.filter(|it| it.topic == topic).take(count_max).cloned().collect();
+        let mut found: Vec<Owed> = window.filter(|it| it.topic == topic).cloned().collect();
         let Some(tail) = self.tail.as_ref().filter(|tail| tail.is_indexed()) else {
             return Ok(found);
         };
         let mut after = 0;
-        while found.len() < count_max && after < last {
-            let count = INDEX_ROWS.min(count_max - found.len());
-            let seqs = tail.of_topic(topic, after, count, journal)?;
+        while after < last {
+            let seqs = tail.of_topic(topic, after, INDEX_ROWS, journal)?;
             after = seqs.last().copied().unwrap_or(last);
             for seq in seqs.into_iter().take_while(|seq| *seq <= last) {
                 found.extend(tail.get(seq, journal)?);
@@ -42,15 +40,14 @@ impl Peer {
 }
 
 impl Outboxes<'_> {
-    /// The first `count_max` messages, in order. Damaged ones are dropped.
+    /// The messages of a topic, in order. Damaged ones are dropped.
     pub(crate) fn owed_on(
         &mut self,
         id: NodeId,
         topic: TopicId,
-        count_max: usize,
     ) -> Result<Vec<Arc<Message>>, ReadError> {
         let Some(peer) = self.peers.get(id) else { return Ok(Vec::new()) };
-        let found = peer.owed_on(topic, (u64::MAX, count_max), self.journal)?;
+        let found = peer.owed_on(topic, u64::MAX, self.journal)?;
         let mut messages = Vec::new();
         for Owed { seq, durable, message, .. } in found {
             match message {
@@ -69,7 +66,7 @@ impl Outboxes<'_> {
     pub(crate) fn settle_owed_on(&mut self, id: NodeId, topic: TopicId, last: u64) {
         let Some(peer) = self.peers.get(id).filter(|peer| !peer.is_up()) else { return };
         // Messages that cannot be read now are delivered again.
-        let done = peer.owed_on(topic, (last, usize::MAX), self.journal).unwrap_or_default();
+        let done = peer.owed_on(topic, last, self.journal).unwrap_or_default();
         for Owed { seq, .. } in done {
             self.remove_from_outbox(id, seq, None);
         }

@@ -8,7 +8,6 @@ use outpost_rule_sql::{Event, Step};
 
 use super::timers::Tick;
 use super::turn::{Cause, Turn};
-use crate::rows;
 
 impl Turn<'_, '_> {
     /// Advances to the arrival of an entry. `false`: the turn was over first.
@@ -64,6 +63,9 @@ impl Turn<'_, '_> {
     }
 
     fn fire_ticks(&mut self, date: Date) -> bool {
+        if self.is_catching_up() {
+            return true;
+        }
         for (index, (topic, _)) in self.program.timers.iter().enumerate() {
             let Some(Tick { at_ms, due_ms }) = self.rule.timers.poll(index, topic, date.unix_ms())
             else {
@@ -89,7 +91,7 @@ impl Turn<'_, '_> {
                 || self.program.plan.is_stateful()
                 || !self.program.plan.modules().is_empty();
             if let Some((key, value)) = row.filter(|_| has_effect) {
-                self.round.commit.rows.push((rows::state(self.rule.state_id, &key), Some(value)));
+                self.round.commit.rows.push((self.rule.row_key(&key), Some(value)));
             }
             self.settle(&event, judgement, Cause::Message(&[]));
         }

@@ -4,14 +4,15 @@
 
 use std::sync::Arc;
 
+use outpost_keyed::{Rows as _, Unreadable};
 use outpost_rule_sql::State;
-use outpost_store::{ReadError, Space, Store};
 
 use super::turn::Turn;
 use super::{Round, Rule};
 use crate::aside::Aside;
+use crate::rows::Home;
 use crate::strikes::Strikes;
-use crate::{Commit, Definition, Program, Settings, rows};
+use crate::{Commit, Definition, Program, Settings};
 
 /// The key of the rule's name and definition, among the rows of its state.
 pub(super) const ROW: &[u8] = b"rule";
@@ -20,18 +21,18 @@ impl Rule {
     /// The version that has left this state behind. `None`: its windows need no results.
     pub fn of_stored_state(
         state_id: u64,
-        store: &Arc<dyn Store>,
+        home: &Home,
         settings: &Settings,
         commit: &mut Commit,
-    ) -> Result<Option<Self>, ReadError> {
+    ) -> Result<Option<Self>, Unreadable> {
         let read = |row: bytes::Bytes| {
             let (name, definition): (String, Definition) = serde_json::from_slice(&row).ok()?;
             Some((name, Arc::new(Program::compile(definition).ok()?)))
         };
-        let row = store.get(Space::Meta, &rows::state(state_id, ROW))?;
+        let row = home.get(&[&state_id.to_be_bytes(), ROW].concat())?;
         let Some((name, program)) = row.and_then(read) else { return Ok(None) };
-        let mut former = Self::new(&name, Aside::default(), settings);
-        former.open_state(state_id, Some(store), true, settings);
+        let mut former = Self::new(&name, Aside::default(), home.clone(), settings);
+        former.open_state(state_id, true, settings);
         former.restore(&program, commit);
         former.program = Ok(program);
         Ok(Some(former))
@@ -43,23 +44,29 @@ impl Rule {
             return;
         };
         let row = serde_json::to_vec(&(self.name(), program.definition())).ok();
-        commit.rows.push((rows::state(self.state_id, ROW), row.filter(|_| self.enabled)));
+        commit.rows.push((self.row_key(ROW), row.filter(|_| self.enabled)));
     }
 
-    /// Gives up the state of the version in force.
-    pub(super) fn retire_state(&mut self, settings: &Settings, commit: &mut Commit) {
-        let has_window = self.program.as_ref().is_ok_and(|program| program.plan.has_window());
-        if !self.enabled || !has_window || self.state.figures().keys == 0 {
-            return commit.cleared.push(rows::state(self.state_id, &[]));
-        }
-        let former = Self {
+    /// Takes the state from the version in force.
+    pub(super) fn split_off(&mut self, settings: &Settings) -> Self {
+        Self {
             version: self.version,
+            enabled: self.enabled,
             program: self.program.clone(),
             state_id: self.state_id,
             state: std::mem::replace(&mut self.state, State::new(settings.state)),
-            ..Self::new(self.name(), Aside::default(), settings)
-        };
-        self.formers.push(former);
+            ..Self::new(self.name(), Aside::default(), self.home.clone(), settings)
+        }
+    }
+
+    /// Gives up the state of an earlier version.
+    pub(super) fn retire(&mut self, former: Self, commit: &mut Commit) {
+        let has_window = former.program.as_ref().is_ok_and(|program| program.plan.has_window());
+        if former.enabled && has_window && former.state.figures().keys > 0 {
+            self.formers.push(former);
+        } else {
+            commit.cleared.push(former.row_key(&[]));
+        }
     }
 
     /// Closes windows of the oldest earlier version, for the time of one turn.
@@ -70,9 +77,9 @@ impl Rule {
         self.last_error = former.last_error.take().or(self.last_error.take());
         round.commit.note_failure(&former.state);
         if is_done {
-            round.commit.cleared.push(rows::state(self.formers.remove(0).state_id, &[]));
+            round.commit.cleared.push(self.formers.remove(0).row_key(&[]));
         } else {
-            former.save(round);
+            former.save(round.commit);
         }
     }
 
@@ -96,6 +103,7 @@ mod tests {
     use outpost_model::{NodeId, Time};
     use outpost_rule_sql::{Event, NoHost, StateLimits};
     use outpost_store::memory::MemoryStore;
+    use outpost_store::{Space, Store};
     use outpost_wasm::Catalog;
     use serde_json::json;
 
@@ -131,7 +139,8 @@ mod tests {
             aside_messages_max: None,
             takeover_ms: 0,
             backlog_wait_ms: 0,
-            is_public: false,
+            seat: crate::Seat::Lone,
+            pool: [].into(),
         }
     }
 
@@ -147,13 +156,13 @@ mod tests {
     /// The store of a rule `sum` with one message in a window.
     fn store_with_open_window() -> Arc<dyn Store> {
         let mut commit = Commit::default();
-        let mut rule = Rule::new("sum", Aside::default(), &settings());
-        rule.configure(&history(SUM, 1), (None, false), &settings(), &mut commit);
+        let mut rule = Rule::new("sum", Aside::default(), Home::default().own(), &settings());
+        rule.configure(&history(SUM, 1), false, &settings(), &mut commit);
         let event = Event { topic: "in", payload: br#"{"v":7}"#, ..Event::default() };
         let program = rule.program.clone().unwrap();
         program.plan.step(&mut rule.state, &event, &mut NoHost, &mut Vec::new()).unwrap();
         let changes = rule.state.take_changes().into_iter();
-        let all = changes.map(|(key, value)| (rows::state(1, &key), value)).chain(commit.rows);
+        let all = changes.map(|(key, value)| (rule.row_key(&key), value)).chain(commit.rows);
         let all = all.map(|(key, value)| ((Space::Meta, key.into()), value.unwrap().into()));
         Arc::new(MemoryStore::with_rows(1, all.collect()))
     }
@@ -182,12 +191,15 @@ mod tests {
         let commit = first_round("sum");
         let results: Vec<_> = commit.outputs.iter().map(|(.., it)| &it.message.payload).collect();
         assert_eq!(results, [r#"{"total":7,"partial":true}"#]);
-        assert_eq!(commit.cleared, [rows::state(1, &[])]);
+        assert_eq!(commit.cleared, [Home::default().own().key(1, &[])]);
     }
 
     #[test]
     fn the_windows_of_a_removed_rule_give_no_result() {
         let commit = first_round("other");
-        assert_eq!((commit.outputs.len(), commit.cleared), (0, vec![rows::state(1, &[])]));
+        assert_eq!(
+            (commit.outputs.len(), commit.cleared),
+            (0, vec![Home::default().own().key(1, &[])])
+        );
     }
 }

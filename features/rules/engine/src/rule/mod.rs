@@ -2,31 +2,34 @@
 
 mod advance;
 mod former;
+pub(crate) mod share;
 mod timers;
 mod turn;
 mod watch;
 mod windows;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use outpost_actors::shard::{FeedEntry, FeedSpec};
 use outpost_flow::outcomes::Outcomes;
+use outpost_keyed::Seat;
 use outpost_model::NodeId;
 use outpost_model::node_time::DateOffset;
 use outpost_rule_sql::{Absence, State, StoredRows};
-use outpost_store::Store;
 use outpost_wasm::Catalog;
 use tracing::warn;
 
 pub(crate) use turn::{Round, event_of};
 
+use self::share::Share;
 use self::timers::Timers;
 use crate::aside::Aside;
 use crate::backlog::Progress;
-use crate::placement::Placement;
+use crate::cluster::Cluster;
+use crate::placement::Spot;
 use crate::request::Congestion;
-use crate::rows;
+use crate::rows::Home;
 use crate::strikes::Strikes;
 use crate::trace::Trace;
 use crate::{Commit, History, Program, RULE_FEEDS, Settings};
@@ -41,8 +44,14 @@ pub(crate) struct Rule {
     pub version: u64,
     pub enabled: bool,
     pub program: Result<Arc<Program>, String>,
-    /// Only of an enabled rule that runs once in the cluster.
-    pub placement: Option<Placement>,
+    pub spot: Spot,
+    /// The rule's job at this node. While there is one, the state is that of the job's run, or empty.
+    pub share: Option<Share>,
+    job_id: u64,
+    /// Whether the feed of a rule with `--once` subscribes to the messages of other nodes. `None`: the feed must be opened.
+    pub reads_cluster: Option<bool>,
+    /// The place of the state's rows.
+    home: Home,
     pub state_id: u64,
     pub state: State,
     /// The windows lack the values that were held before the rule began to take messages.
@@ -84,13 +93,13 @@ pub(crate) struct Rule {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Counts(BTreeMap<&'static str, u64>);
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Condition {
     Running,
     Disabled,
-    /// The rule names other nodes, or runs once and on another node.
+    /// The rule names other nodes, or another node runs it for this one.
     Elsewhere,
-    /// The rule runs once, and is between two runners. That is no failure.
+    /// The rule is shared, and is between two runners. That is no failure.
     Choosing(String),
     Invalid(String),
     Waiting(String),
@@ -98,13 +107,17 @@ pub(crate) enum Condition {
 }
 
 impl Rule {
-    pub fn new(name: &str, aside: Aside, settings: &Settings) -> Self {
+    pub fn new(name: &str, aside: Aside, home: Home, settings: &Settings) -> Self {
         Self {
             feed: format!("{RULE_FEEDS}{name}").into(),
             version: 0,
             enabled: false,
             program: Err(String::new()),
-            placement: None,
+            spot: Spot::Unknown,
+            share: None,
+            job_id: 0,
+            reads_cluster: None,
+            home,
             state_id: 0,
             state: State::new(settings.state),
             needs_held: false,
@@ -140,54 +153,61 @@ impl Rule {
     pub fn configure(
         &mut self,
         history: &History,
-        (store, is_stored): (Option<&Arc<dyn Store>>, bool),
+        is_stored: bool,
         settings: &Settings,
         commit: &mut Commit,
     ) {
-        if self.state_id != history.state_id {
+        if let Some(share) = &mut self.share {
+            // The runner reads the state again, and finds the earlier version there.
+            share.handle_edit();
+            self.unload(settings);
+            self.state_id = history.state_id;
+        } else if self.state_id != history.state_id {
             if self.state_id != 0 {
-                self.retire_state(settings, commit);
+                let former = self.split_off(settings);
+                self.retire(former, commit);
             }
-            self.open_state(history.state_id, store, is_stored, settings);
+            self.open_state(history.state_id, is_stored, settings);
         }
         self.version = history.version();
         self.enabled = history.enabled;
+        self.job_id = history.job_id;
         self.program = history.definition().and_then(Program::compile).map(Arc::new);
-        (self.strikes, self.congestion, self.obstacle, self.outcomes) = Default::default();
+        (self.congestion, self.obstacle, self.outcomes, self.reads_cluster) = Default::default();
+        self.clear_strikes();
         self.last_command = None;
         self.source_input = None;
         self.awaits_inputs = true;
-        self.begin();
-        self.describe_state(commit);
-        let is_once = self.enabled && self.program.as_ref().is_ok_and(|one| one.definition().once);
-        match &mut self.placement {
-            Some(placement) if is_once => placement.reads_cluster = None,
-            placement => *placement = None,
+        self.forget_spot(settings.seat);
+        if self.share.is_none() {
+            self.take_up_state(settings, commit);
         }
-        match self.program.clone() {
-            // The feed depends on the role, and is opened with it.
-            Ok(program) if is_once => self.restore(&program, commit),
-            Ok(program) => {
-                self.restore(&program, commit);
-                let reads = self.enabled && program.definition().runs_on(&settings.node);
-                if !reads {
-                    program.plan.end_holds(&mut self.state, Absence::Stop);
-                }
-                let spec = if reads { program.feed(self.name()) } else { FeedSpec::default() };
-                commit.feeds.push((Arc::clone(&self.feed), Some(spec)));
-            }
+        let spec = match &self.program {
+            // The feed depends on the place, and is opened with it.
+            Ok(program) if self.enabled && program.definition().once => return,
+            Ok(program) if self.reads(program, settings) => program.feed(self.name()),
+            Ok(_) => FeedSpec::default(),
             // The feed keeps its filters, so no message is missed until the node is upgraded.
-            Err(why) => warn!("rule {}: {why}", self.name()),
-        }
+            Err(why) => return warn!("rule {}: {why}", self.name()),
+        };
+        commit.feeds.push((Arc::clone(&self.feed), Some(spec)));
     }
 
-    pub fn remove(self, commit: &mut Commit) {
+    /// The next round places the rule, unless its place depends on no other node.
+    pub fn forget_spot(&mut self, seat: Seat) {
+        let is_alone = |program: &Arc<Program>| Spot::is_always_alone(program.place(), seat);
+        self.spot =
+            if self.program.as_ref().is_ok_and(is_alone) { Spot::Alone } else { Spot::Unknown };
+    }
+
+    pub fn remove(self, cluster: &Cluster, commit: &mut Commit) {
         let versions = self.formers.iter().chain([&self]);
-        commit.cleared.extend(versions.map(|version| rows::state(version.state_id, &[])));
+        commit.cleared.extend(versions.map(|version| version.row_key(&[])));
+        self.share.into_iter().for_each(|share| share.remove(cluster, commit));
         commit.feeds.push((self.feed, None));
     }
 
-    /// The program, or the reason why the rule gets no turns until the configuration changes.
+    /// The program, or the reason why this node does not evaluate the rule now.
     pub fn runnable(
         &self,
         settings: &Settings,
@@ -197,24 +217,25 @@ impl Rule {
         if !self.enabled {
             return Err(Condition::Disabled);
         }
-        if program.definition().once {
-            Placement::check(self.placement.as_ref())?;
+        match (self.spot, &self.share) {
+            (Spot::AtOutput, _) => return Err(Condition::Elsewhere),
+            (Spot::Shared, Some(share)) => share.check()?,
+            (Spot::Alone, None) => program.check_node(settings, modules)?,
+            _ => return Err(Condition::choosing()),
         }
-        program.check_node(settings, modules)?;
         Ok(program)
     }
 
-    /// The program of a rule that gets turns, to evaluate its entries or to forward them.
-    pub fn active(&self, settings: &Settings, modules: &Catalog) -> Option<Arc<Program>> {
-        match self.follows() {
-            Some(_) => self.program.clone().ok(),
-            None => self.runnable(settings, modules).ok(),
-        }
+    /// The program of a rule that needs the values which are held now, and the members that share the rule.
+    pub fn starting(&self) -> Option<(Arc<Program>, BTreeSet<NodeId>)> {
+        let program = self.program.as_ref().ok().filter(|_| self.needs_held)?;
+        let members = self.share.as_ref().map_or_default(|share| share.circle.members.clone());
+        Some((Arc::clone(program), members))
     }
 
-    /// The node that runs the rule for this one.
-    pub fn follows(&self) -> Option<NodeId> {
-        self.placement.as_ref()?.follows()
+    pub fn clear_strikes(&mut self) {
+        self.strikes =
+            if self.share.is_some() { Strikes::of_shared_rule() } else { Strikes::default() };
     }
 
     /// The next turn starts the timers again and takes the held values, if this node runs the rule.
@@ -254,17 +275,32 @@ impl Rule {
         self.formers.iter_mut().map(|former| &mut former.state).chain([&mut self.state])
     }
 
-    fn open_state(
-        &mut self,
-        state_id: u64,
-        store: Option<&Arc<dyn Store>>,
-        is_stored: bool,
-        settings: &Settings,
-    ) {
-        let stored = store.map(|store| rows::of_state(store, state_id));
+    /// The key of a row of the state in the store.
+    fn row_key(&self, key: &[u8]) -> Vec<u8> {
+        self.home.key(self.state_id, key)
+    }
+
+    fn reads(&self, program: &Program, settings: &Settings) -> bool {
+        let definition = program.definition();
+        self.enabled && (definition.once || definition.runs_on(&settings.node))
+    }
+
+    fn open_state(&mut self, state_id: u64, is_stored: bool, settings: &Settings) {
+        let stored = self.home.state(state_id);
         self.state_id = state_id;
         self.unread = stored.clone().filter(|_| is_stored);
         self.state = State::with_store(settings.state, stored);
+    }
+
+    /// Lets the version in force begin with the open state.
+    fn take_up_state(&mut self, settings: &Settings, commit: &mut Commit) {
+        self.begin();
+        self.describe_state(commit);
+        let Ok(program) = self.program.clone() else { return };
+        self.restore(&program, commit);
+        if !self.reads(&program, settings) {
+            program.plan.end_holds(&mut self.state, Absence::Stop);
+        }
     }
 
     fn restore(&mut self, program: &Program, commit: &mut Commit) {
@@ -275,7 +311,7 @@ impl Rule {
             {
                 self.counts.add("state_damaged", 1);
                 self.report("a row of its state is damaged, and is dropped", 0);
-                commit.rows.push((rows::state(self.state_id, &key), None));
+                commit.rows.push((self.row_key(&key), None));
             }
         }
         program.plan.end_holds(&mut self.state, Absence::Restart);
@@ -299,6 +335,10 @@ impl Counts {
 impl Condition {
     pub const NAMES: [&str; 6] =
         ["running", "disabled", "elsewhere", "invalid", "waiting", "quarantined"];
+
+    pub fn choosing() -> Self {
+        Self::Choosing("the nodes are choosing one to run it".to_owned())
+    }
 
     pub fn name(&self) -> &'static str {
         Self::NAMES[match self {

@@ -15,6 +15,9 @@ const ROWS: &[u8] = b"tick/";
 /// The last tick of a shorter timer is not stored. A restart takes about as long, and each tick would cost a sync.
 const STORED_PERIOD_MS_MIN: u64 = 60_000;
 
+/// A key and its value.
+type Row = (Vec<u8>, Vec<u8>);
+
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     /// In the order of the program. Empty until the rule runs.
@@ -23,6 +26,10 @@ pub(super) struct Timers {
     fired_ms: BTreeMap<String, u64>,
     /// The same from the store with its observed time, until the timers begin.
     restored: BTreeMap<String, (u64, Option<Observed>)>,
+    /// Another node may go on with these timers, so each one has a row.
+    is_shared: bool,
+    /// The last tick is made up if the timers begin within this time after it.
+    grace_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +37,7 @@ pub(super) struct Timers {
 struct Timer {
     period_ms: u64,
     began_ms: u64,
-    /// The date just after the last step.
+    /// The date at the start, or just after the last step.
     stepped_ms: u64,
     /// The least time from the last tick to the next one.
     rest_ms: u64,
@@ -46,6 +53,10 @@ pub(super) struct Tick {
 }
 
 impl Timers {
+    pub fn shared(grace_ms: u64) -> Self {
+        Self { is_shared: true, grace_ms, ..Self::default() }
+    }
+
     /// `false`: the row is no tick.
     pub fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
         let topic = key.strip_prefix(ROWS).and_then(|topic| str::from_utf8(topic).ok());
@@ -59,31 +70,42 @@ impl Timers {
         self.running.clear();
     }
 
-    /// Starts the timers unless they run.
-    pub fn begin(&mut self, timers: &[(Box<str>, u64)], date: Date, observed: Observed) {
+    /// Starts the timers unless they run. Returns the rows of those that begin for the first time, and are shared.
+    pub fn begin(
+        &mut self,
+        timers: &[(Box<str>, u64)],
+        date: Date,
+        observed: Observed,
+    ) -> Vec<Row> {
+        let mut rows = Vec::new();
         if !self.running.is_empty() {
-            return;
+            return rows;
         }
         let now_ms = date.unix_ms();
         for (topic, period_ms) in timers {
             // A certain date shows that a clock was far ahead, and the tick may truly be long ago.
             let counts = |(ms, _): &(u64, _)| date.is_uncertain() || *ms < now_ms + period_ms / 2;
+            let mut began_ms = now_ms;
             if let Some((stored_ms, then)) = self.restored.remove(&**topic).filter(counts) {
                 // Whatever the date says, the tick is at least as old as the time observed since.
                 let age_ms = then.map_or(0, |then| whole_ms(observed - then));
                 let fired_ms = stored_ms.min(now_ms.saturating_sub(age_ms));
                 self.fired_ms.insert(topic.to_string(), fired_ms);
+                began_ms = stored_ms.clamp(now_ms.saturating_sub(self.grace_ms), now_ms);
+            } else if self.is_shared {
+                rows.push(row(topic, now_ms / period_ms * period_ms, observed));
             }
-            let next_ms = (now_ms / period_ms + 1) * period_ms;
+            let next_ms = (began_ms / period_ms + 1) * period_ms;
             self.running.push(Timer {
                 period_ms: *period_ms,
-                began_ms: now_ms,
-                stepped_ms: 0,
+                began_ms,
+                stepped_ms: now_ms,
                 rest_ms: period_ms / 2,
                 next_ms,
             });
         }
         self.fired_ms.retain(|topic, _| timers.iter().any(|(own, _)| **own == **topic));
+        rows
     }
 
     /// The last tick by the new date is due, because it may have been skipped.
@@ -120,15 +142,18 @@ impl Timers {
         topic: &str,
         tick_ms: u64,
         observed: Observed,
-    ) -> Option<(Vec<u8>, Vec<u8>)> {
+    ) -> Option<Row> {
         let timer = self.running.get_mut(index)?;
         timer.next_ms = tick_ms + timer.period_ms;
         timer.rest_ms = timer.period_ms / 2;
         self.fired_ms.insert(topic.to_owned(), tick_ms);
-        let value = || [tick_ms, observed.ms()].map(u64::to_be_bytes).concat();
-        let row = || ([ROWS, topic.as_bytes()].concat(), value());
-        (timer.period_ms >= STORED_PERIOD_MS_MIN).then(row)
+        (self.is_shared || timer.period_ms >= STORED_PERIOD_MS_MIN)
+            .then(|| row(topic, tick_ms, observed))
     }
+}
+
+fn row(topic: &str, tick_ms: u64, observed: Observed) -> Row {
+    ([ROWS, topic.as_bytes()].concat(), [tick_ms, observed.ms()].map(u64::to_be_bytes).concat())
 }
 
 #[cfg(test)]
@@ -208,6 +233,27 @@ mod tests {
         let mut node = Node::start(MIDNIGHT_H - 2, false, before.rows);
         node.wait(3);
         assert_eq!(node.ticks, [MIDNIGHT_H]);
+    }
+
+    #[test]
+    fn a_new_runner_makes_up_a_tick_of_the_takeover_and_repeats_none() {
+        let midnight_ms = MIDNIGHT_H * HOUR_MS;
+        let daily = [(DAILY.into(), 24 * HOUR_MS)];
+        let run = |rows: &[Row], date_ms: u64| {
+            let mut timers = Timers::shared(40_000);
+            rows.iter().for_each(|(key, value)| assert!(timers.restore(key, value)));
+            let observed = Observed::from_ms(date_ms);
+            let mut rows = timers.begin(&daily, Date::new(date_ms, false), observed);
+            let tick = timers.poll(0, DAILY, date_ms).map(|tick| (tick.at_ms, tick.due_ms));
+            rows.extend(tick.and_then(|(at_ms, _)| timers.fire(0, DAILY, at_ms, observed)));
+            (tick, rows)
+        };
+        let (tick, begun) = run(&[], midnight_ms - HOUR_MS);
+        assert_eq!(tick, None);
+        let (tick, fired) = run(&begun, midnight_ms + 13_000);
+        assert_eq!(tick, Some((midnight_ms, midnight_ms + 13_000)));
+        assert_eq!(run(&fired, midnight_ms + 26_000).0, None);
+        assert_eq!(run(&begun, midnight_ms + 41_000).0, None);
     }
 
     struct Node {

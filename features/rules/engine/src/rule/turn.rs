@@ -1,6 +1,7 @@
 //! The turn of a rule in a round: its entries, timers and windows, in the order of their times.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use outpost_bridge::age;
 use outpost_model::node_time::Stamp;
 use outpost_model::{Date, NodeId, Now, QoS, Time};
 use outpost_peripherals::plant::Demand;
-use outpost_rule_sql::{Absence, Event, Moment, Verdict};
+use outpost_rule_sql::{Event, Moment, Verdict};
 use outpost_shadow::is_notification;
 use serde::Deserialize;
 use tracing::warn;
@@ -19,12 +20,13 @@ use tracing::warn;
 use super::watch::WATCH_MS;
 use super::{BATCH_ENTRIES, Rule};
 use crate::action::{Output, Target};
+use crate::backlog::Link;
+use crate::cluster::{Cluster, Origin};
 use crate::judge::{Fault, Judge, Judgement};
 use crate::lineage::{self, RULE_CHAIN_MAX, Tokens};
-use crate::placement::{Cluster, Origin};
 use crate::request::Reading;
 use crate::strikes::Publisher;
-use crate::{Commit, KeptAside, Program, Sample, held, rows, wired};
+use crate::{Commit, KeptAside, Program, Sample, held, wired};
 
 /// CPU time after which a turn takes no further event. Other rules wait that long.
 const TURN_CPU_US: u64 = 10_000;
@@ -34,7 +36,7 @@ const TURN_OUTPUTS: usize = 1_024;
 const TURN_OUTPUT_BYTES: usize = 1 << 20;
 
 /// Wait of a rule that cannot read, evaluate or deliver now.
-const RETRY_MS: u64 = 50;
+pub(super) const RETRY_MS: u64 = 50;
 
 /// Wait of a rule that needs the disk during a stall.
 const STALLED_MS: u64 = 500;
@@ -80,11 +82,21 @@ pub(super) struct Turn<'t, 'a> {
     pub rule: &'t mut Rule,
     pub program: &'t Program,
     pub round: &'t mut Round<'a>,
+    pub shared: Option<SharedTurn<'t>>,
     /// The entries are from memory, and nothing may wait for the disk.
     is_live: bool,
     cpu_us: u64,
     outputs: usize,
     output_bytes: usize,
+}
+
+/// The additions for the runner of a shared rule.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SharedTurn<'t> {
+    /// Of the other members that share the rule.
+    pub links: &'t BTreeMap<u64, Link>,
+    /// A member may still have messages from before this run, so no time passes.
+    pub is_catching_up: bool,
 }
 
 impl Rule {
@@ -98,84 +110,108 @@ impl Rule {
     ) -> Option<u64> {
         let now = round.now;
         let is_live = matches!(reading, Reading::Live { .. });
-        let (entries, is_all, stranded_at) = match reading {
+        let (entries, is_all) = match reading {
             Reading::Entries { entries, is_all } | Reading::Live { entries, is_all } => {
-                (entries, is_all, None)
+                (entries, is_all)
             }
-            Reading::Stalled => {
-                self.obstacle = Some("the disk takes no write".to_owned());
-                return Some(now.mono_ms + STALLED_MS);
-            }
-            Reading::Stranded { peer, entries } => (entries, false, Some(peer)),
             Reading::Waiting(entries) => return Some(self.look_at(program, &entries, now.mono_ms)),
-            Reading::Congested => return Some(now.mono_ms + RETRY_MS),
-            Reading::Unreadable(error) => {
-                self.obstacle = Some(error.to_string());
-                return Some(now.mono_ms + RETRY_MS);
-            }
+            other => return Some(self.wait_after(&other, now.mono_ms)),
         };
         self.congestion = None;
         self.obstacle = None;
-        if let Some(placement) = &mut self.placement {
-            placement.has_stranded = stranded_at.is_some();
-        }
-        // The rule may not have followed a step of the date yet.
-        let offset = *self.date_offset.get_or_insert(round.time.offset());
-        if self.follows().is_none() {
-            let date =
-                Date::new(offset.unix_ms_of(round.time.stamp), round.time.date.is_uncertain());
-            self.timers.begin(&program.timers, date, round.time.observed);
-        } else if self.has_stale_state() {
-            self.state.clear();
-            round.commit.cleared.push(rows::state(self.state_id, &[]));
-            self.describe_state(round.commit);
-        } else {
-            program.plan.end_holds(&mut self.state, Absence::Stop);
-        }
+        self.begin_timers(program, round);
         let mut turn = Turn::new(self, program, round, is_live);
-        let taken = entries.iter().take_while(|entry| turn.take(entry)).count();
+        let taken = entries.iter().take_while(|entry| turn.take(entry, None)).count();
         let is_done = taken == entries.len() && is_all && turn.advance_to_now();
         turn.watch_inputs();
         if let Some(present) = held.filter(|_| is_done) {
             self.begin_holds(program, &present, round);
         }
         let last = entries[..taken].last().map(|last| (Arc::clone(&self.feed), last.seq));
-        match stranded_at {
-            Some(peer) => round.commit.stranded.extend(last.map(|(feed, seq)| (feed, peer, seq))),
-            None if is_live => {
-                self.overtaken_upto = last.as_ref().map_or(self.overtaken_upto, |(_, seq)| *seq);
-                round.commit.live_cursors.extend(last);
-            }
-            None => round.commit.cursors.extend(last),
-        }
-        if !is_live {
-            self.save(round);
+        if is_live {
+            self.overtaken_upto = last.as_ref().map_or(self.overtaken_upto, |(_, seq)| *seq);
+            round.commit.live_cursors.extend(last);
+        } else {
+            round.commit.cursors.extend(last);
+            self.save(round.commit);
         }
         round.commit.note_failure(&self.state);
         // Entries that a turn does not reach are read again.
         self.batch =
             if taken < entries.len() { 2 * taken } else { 2 * self.batch }.clamp(1, BATCH_ENTRIES);
-        let next_ms = match self.strikes.paused_until_ms(now.mono_ms) {
-            Some(_) => return Some(self.strikes.reads_at_ms(now.mono_ms)),
+        // The feed reports its unsynced entries after their sync.
+        let next_ms = self.next_turn_ms(is_done, entries.is_empty() && !is_all, now);
+        let is_paused = self.strikes.paused_until_ms(now.mono_ms).is_some();
+        let watch_ms =
+            program.holds().next().filter(|_| !is_paused).map(|_| now.mono_ms + WATCH_MS);
+        next_ms.into_iter().chain(watch_ms).min()
+    }
+
+    /// Returns the time of the next turn, after a reading without entries.
+    pub(super) fn wait_after(&mut self, reading: &Reading, now_ms: u64) -> u64 {
+        match reading {
+            Reading::Stalled => {
+                self.obstacle = Some("the disk takes no write".to_owned());
+                return now_ms + STALLED_MS;
+            }
+            Reading::Unreadable(error) => self.obstacle = Some(error.to_string()),
+            _ => {}
+        }
+        now_ms + RETRY_MS
+    }
+
+    pub(super) fn begin_timers(&mut self, program: &Program, round: &mut Round<'_>) {
+        // The rule may not have followed a step of the date yet.
+        let offset = *self.date_offset.get_or_insert(round.time.offset());
+        let date = Date::new(offset.unix_ms_of(round.time.stamp), round.time.date.is_uncertain());
+        let rows = self.timers.begin(&program.timers, date, round.time.observed).into_iter();
+        round.commit.rows.extend(rows.map(|(key, value)| (self.row_key(&key), Some(value))));
+    }
+
+    /// `is_done`: the turn has come to the present. `awaits_entries`: it has not, and their arrival starts the next one.
+    pub(super) fn next_turn_ms(
+        &self,
+        is_done: bool,
+        awaits_entries: bool,
+        now: Now,
+    ) -> Option<u64> {
+        match self.strikes.paused_until_ms(now.mono_ms) {
+            Some(_) => Some(self.strikes.reads_at_ms(now.mono_ms)),
             None if self.obstacle.is_some() => Some(now.mono_ms + RETRY_MS),
-            None if self.has_stale_state() => Some(now.mono_ms),
             None if is_done => self.due_ms().map(|due_ms| {
                 let wait_ms = due_ms.checked_sub(now.wall_ms).unwrap_or(HELD_MS);
                 now.mono_ms + wait_ms.clamp(1, LOOK_EVERY_MS)
             }),
-            // The feed reports its unsynced entries after their sync.
-            None if entries.is_empty() && !is_all => Some(now.mono_ms + LOOK_EVERY_MS),
+            None if awaits_entries => Some(now.mono_ms + LOOK_EVERY_MS),
             None => Some(now.mono_ms),
-        };
-        let watch_ms = program.holds().next().map(|_| now.mono_ms + WATCH_MS);
-        next_ms.into_iter().chain(watch_ms).min()
+        }
     }
 
-    fn begin_holds(&mut self, program: &Program, present: &held::Present, round: &mut Round<'_>) {
-        self.needs_held = false;
-        if self.follows().is_some() {
-            return;
+    /// Whether the runner gets the message of this entry by another way, or has a copy of its own.
+    pub(super) fn is_left_to_others(
+        &self,
+        entry: &FeedEntry,
+        is_runner: bool,
+        cluster: &Cluster,
+    ) -> bool {
+        // A feed that subscribes on all nodes gets this node's copy of each shadow change.
+        let has_own_copy =
+            self.reads_cluster == Some(true) && is_notification(&entry.message.topic);
+        match self.reads_cluster.map_or(Origin::Feed, |_| cluster.origin(entry)) {
+            Origin::Feed if has_own_copy => entry.arrived_ms.is_some(),
+            Origin::Feed => !is_runner && is_of_each_node(&entry.message.topic),
+            Origin::WithoutRules => !is_runner,
+            Origin::Copy => true,
         }
+    }
+
+    pub(super) fn begin_holds(
+        &mut self,
+        program: &Program,
+        present: &held::Present,
+        round: &mut Round<'_>,
+    ) {
+        self.needs_held = false;
         for (sample, source) in &present.values {
             let event = Event { source: *source, ..sample.event() };
             round.judge.begin_hold(program, &mut self.state, &event);
@@ -203,19 +239,9 @@ impl Rule {
         self.timers.next_ms().into_iter().chain(self.state.next_deadline_ms()).min()
     }
 
-    /// A former runner closes its open windows at their time. The rest of its state misses the messages since.
-    fn has_stale_state(&self) -> bool {
-        self.follows().is_some()
-            && self.state.figures().bytes > 0
-            && self.state.next_deadline_ms().is_none()
-    }
-
-    pub(super) fn save(&mut self, round: &mut Round<'_>) {
+    pub(super) fn save(&mut self, commit: &mut Commit) {
         let changes = self.state.take_changes().into_iter();
-        round
-            .commit
-            .rows
-            .extend(changes.map(|(key, value)| (rows::state(self.state_id, &key), value)));
+        commit.rows.extend(changes.map(|(key, value)| (self.row_key(&key), value)));
     }
 }
 
@@ -226,11 +252,16 @@ impl<'t, 'a> Turn<'t, 'a> {
         round: &'t mut Round<'a>,
         is_live: bool,
     ) -> Self {
-        Self { rule, program, round, is_live, cpu_us: 0, outputs: 0, output_bytes: 0 }
+        Self { rule, program, round, shared: None, is_live, cpu_us: 0, outputs: 0, output_bytes: 0 }
     }
 
-    /// `false`: the entry waits for another turn.
-    fn take(&mut self, entry: &FeedEntry) -> bool {
+    pub(super) fn is_catching_up(&self) -> bool {
+        self.shared.is_some_and(|shared| shared.is_catching_up)
+    }
+
+    /// `false`: the entry waits for another turn. `done`: another runner has sent the entry's results, and closed the windows that
+    /// end before this date.
+    pub(super) fn take(&mut self, entry: &FeedEntry, done: Option<u64>) -> bool {
         if !self.advance_to_entry(entry) || self.is_over() {
             return false;
         }
@@ -241,7 +272,7 @@ impl<'t, 'a> Turn<'t, 'a> {
         if topic.is_none() && !is_end {
             return true;
         }
-        if self.rule.placement.is_some() && self.is_left_to_others(entry) {
+        if self.shared.is_none() && self.rule.is_left_to_others(entry, true, self.round.cluster) {
             return true;
         }
         let lineage = self.round.tokens.lineage_of(entry);
@@ -249,16 +280,15 @@ impl<'t, 'a> Turn<'t, 'a> {
             self.rule.counts.add("own_results", 1);
             return true;
         }
-        if let Some(runner) = self.rule.follows() {
-            self.forward(runner, FeedEntry { lineage, ..entry.clone() });
-            return true;
-        }
         if is_end {
             held::handle_end(&self.program.plan, &mut self.rule.state, &event_of(entry));
         }
         let Some(topic) = topic else { return true };
-        let moment = Some(moment_of(entry, self.round.me));
-        let event = Event { topic, moment, ..event_of(entry) };
+        let is_own = self.shared.is_none() && entry.source.is_none_or(|it| it == self.round.me);
+        let event = Event { topic, moment: Some(moment_of(entry, is_own)), ..event_of(entry) };
+        if let Some(open_from_ms) = done {
+            return self.replay(&event, open_from_ms);
+        }
         if lineage::is_full(&lineage) {
             let cause =
                 format!("the message has passed {RULE_CHAIN_MAX} rules already (RULE_CHAIN_MAX)");
@@ -301,25 +331,20 @@ impl<'t, 'a> Turn<'t, 'a> {
             .is_ok_and(|subject| observers.iter().any(|rule| rule.may_publish(&subject.topic)))
     }
 
-    /// Whether the runner gets the message of this entry by another way.
-    fn is_left_to_others(&self, entry: &FeedEntry) -> bool {
-        let is_follower = self.rule.follows().is_some();
-        let reads_cluster = self.rule.placement.as_ref().and_then(|one| one.reads_cluster);
-        // A feed that subscribes on all nodes gets this node's copy of each shadow change.
-        let has_own_copy = reads_cluster == Some(true) && is_notification(&entry.message.topic);
-        match self.round.cluster.origin(entry) {
-            Origin::Feed if has_own_copy => entry.arrived_ms.is_some(),
-            Origin::Feed => is_follower && is_of_each_node(&entry.message.topic),
-            Origin::WithoutRules => is_follower,
-            Origin::Copy => true,
+    /// Adds a message to the state, and sends nothing.
+    fn replay(&mut self, event: &Event<'_>, open_from_ms: u64) -> bool {
+        let plan = &self.program.plan;
+        let is_closed = plan.last_window_end_ms(event.wall_ms).is_some_and(|ms| ms < open_from_ms);
+        if plan.is_stateful() && !is_closed {
+            let judgement = self.round.judge.event(self.program, &mut self.rule.state, event);
+            self.cpu_us += judgement.cpu_us;
+            if let Err(Fault::Unavailable(cause)) = judgement.verdict {
+                self.rule.obstacle = Some(cause);
+                return false;
+            }
         }
-    }
-
-    fn forward(&mut self, runner: NodeId, entry: FeedEntry) {
-        self.rule.counts.add("forwarded", 1);
-        self.outputs += 1;
-        self.output_bytes += entry.message.payload.len();
-        self.round.commit.forwards.push((Arc::clone(&self.rule.feed), runner, entry));
+        self.rule.counts.add("replayed", 1);
+        true
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -446,8 +471,7 @@ impl<'t, 'a> Turn<'t, 'a> {
 }
 
 /// The message of another node counts at its own age, because it may be part of a backlog.
-fn moment_of(entry: &FeedEntry, me: NodeId) -> Moment {
-    let is_own = entry.source.is_none_or(|source| source == me);
+fn moment_of(entry: &FeedEntry, is_own: bool) -> Moment {
     Moment {
         stamp: Stamp::from_ms(entry.message.accepted_wall_ms),
         observed: entry.observed.filter(|_| is_own),

@@ -4,7 +4,7 @@ use outpost_actors::shard::FeedEntry;
 use outpost_rule_sql::{Event, Sources};
 
 use super::turn::{Cause, Turn};
-use crate::backlog::Waits;
+use crate::backlog::{SHARED_WINDOW_WAIT_MS_MAX, Waits};
 use crate::judge::Window;
 
 impl Turn<'_, '_> {
@@ -18,7 +18,8 @@ impl Turn<'_, '_> {
             self.rule.progress.handle_message(
                 node.0,
                 entry.wall_ms.min(arrived_ms),
-                arrived_ms,
+                // The entry of a shared rule has waited at its member since then.
+                if self.shared.is_some() { self.round.now.wall_ms } else { arrived_ms },
                 link,
             );
         }
@@ -26,7 +27,11 @@ impl Turn<'_, '_> {
 
     /// Closes the windows that are due at a time of arrival. `false`: the turn was over first.
     pub(super) fn close_windows(&mut self, wall_ms: u64) -> bool {
+        if self.is_catching_up() {
+            return true;
+        }
         let cluster = self.round.cluster;
+        let shared = self.shared;
         let settings = self.round.judge.settings;
         let program = self.program;
         let definition = self.program.definition();
@@ -39,6 +44,9 @@ impl Turn<'_, '_> {
         let away_ms = |node| {
             settings.backlog_wait_ms.min(if runs_itself(node) {
                 settings.takeover_ms
+            } else if shared.is_some_and(|it| it.links.contains_key(&node)) {
+                // The devices of a member move to another one, so its return may be far off.
+                SHARED_WINDOW_WAIT_MS_MAX
             } else {
                 u64::MAX
             })
@@ -46,19 +54,18 @@ impl Turn<'_, '_> {
         let is_starting =
             cluster.first_look_ms.is_some_and(|first_ms| wall_ms < first_ms + settings.takeover_ms);
         let waits = Waits {
-            links: &cluster.links,
+            links: shared.map_or(&cluster.links, |shared| shared.links),
             sites: &cluster.sites,
-            reads_cluster: definition.cluster || definition.once,
+            reads_cluster: definition.cluster
+                || shared.is_some()
+                || self.rule.reads_cluster == Some(true),
             is_shared: is_starting || program.plan.has_one_group(),
             away_ms: &away_ms,
         };
-        // A former runner gets no more messages.
-        let is_last = self.rule.follows().is_some();
+        let now_ms = if shared.is_some() { self.round.now.wall_ms } else { wall_ms };
         while !self.is_over() {
             let progress = &self.rule.progress;
-            let reached_ms = |sources| {
-                if is_last { wall_ms } else { progress.reached_ms(sources, wall_ms, &waits) }
-            };
+            let reached_ms = |sources| progress.reached_ms(sources, now_ms, &waits).min(wall_ms);
             let closed =
                 self.round.judge.window(program, &mut self.rule.state, (wall_ms, &reached_ms));
             let Some((window, judgement)) = closed else { return true };
@@ -66,7 +73,7 @@ impl Turn<'_, '_> {
             let absent = self.rule.progress.absent(sources, &waits);
             if is_partial {
                 self.rule.counts.add("windows_partial", 1);
-            } else if let Some(node) = absent.filter(|node| !is_last && !runs_itself(*node)) {
+            } else if let Some(node) = absent.filter(|node| !runs_itself(*node)) {
                 let name =
                     if cluster.sites.contains_key(&node) { "a site" } else { cluster.name(node) };
                 self.count_incomplete(&format!(

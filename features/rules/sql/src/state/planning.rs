@@ -133,6 +133,16 @@ impl Program {
         self.grouping.is_some()
     }
 
+    pub(crate) fn last_window_end_ms(&self, time_ms: u64) -> Option<u64> {
+        match self.grouping.as_ref()?.window {
+            Window::Hopping { length_ms, hop_ms } => {
+                Some(time_ms.saturating_add(length_ms) / hop_ms * hop_ms)
+            }
+            Window::Session { length_ms, .. } => Some(time_ms.saturating_add(length_ms)),
+            Window::Sliding { .. } | Window::Count { .. } => None,
+        }
+    }
+
     pub(crate) fn has_one_group(&self) -> bool {
         self.grouping.as_ref().is_some_and(|grouping| grouping.keys.is_empty())
     }

@@ -101,11 +101,6 @@ impl State {
         }
     }
 
-    /// The caller deletes the stored rows.
-    pub fn clear(&mut self) {
-        *self = Self::with_store(self.limits, self.stored.take());
-    }
-
     pub fn set_limits(&mut self, limits: StateLimits) {
         self.limits = limits;
         self.trim();

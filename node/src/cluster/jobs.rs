@@ -1,77 +1,107 @@
-//! Carries the frames of the kinds over the links between members.
+//! Carries the frames of jobs, which are kinds of entities and shared rules, over the links between members.
 //!
-//! A frame travels as the length of its kind's name, that name, and its bytes. It goes in pieces, each behind a byte that marks the last
+//! A frame travels as the length of its job's name, that name, and its bytes. It goes in pieces, each behind a byte that marks the last
 //! one. A frame without bytes says that the sender's job has stopped.
 
 use std::collections::BTreeMap;
+use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
 use outpost_cluster::{LinkFull, LinkHandle};
+use outpost_keyed::Seat;
 use outpost_membership::{Lane, PeerFrame};
 use outpost_model::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tracing::warn;
 
-use super::Shared;
-use super::slot::Event;
-use crate::cluster::links::LinkPart;
+use super::links::LinkPart;
+use crate::config::Config;
+use crate::leaves::Leaves;
 
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Frames that wait for one link. Each kind has only a few of them on their way.
+/// Frames that wait for one link. Each job has only a few of them on their way.
 const WAITING_FRAMES: usize = 16_384;
 
 /// The lane also carries shadows and health, whose senders close a link that is full.
 const LANE_BYTES: usize = 1 << 20;
 const LANE_PAUSE: Duration = Duration::from_millis(2);
 
-/// Bytes of one frame of entities, which is above the largest message of MQTT. The link is then closed.
+/// Bytes of one frame of a job, which is above the largest message of MQTT. The link is then closed.
 const KEYED_FRAME_BYTES_MAX: usize = 300 << 20;
 
 #[derive(Default)]
-pub(super) struct Links(Mutex<BTreeMap<NodeId, Link>>);
+pub(crate) struct JobLinks {
+    links: Mutex<BTreeMap<NodeId, Link>>,
+    listeners: Mutex<Vec<Weak<dyn JobListener>>>,
+}
+
+/// A feature with jobs. The calls must not wait.
+pub(crate) trait JobListener: Send + Sync {
+    fn handle_link(&self, peer: NodeId, is_up: bool);
+
+    /// Each listener gets the frames of all jobs.
+    fn handle_frame(&self, peer: NodeId, job: &str, frame: &Bytes);
+}
+
+pub(crate) fn seat(config: &Config, leaves: &Leaves) -> Seat {
+    match &config.cluster {
+        None => Seat::Lone,
+        Some(_) if leaves.is_leaf() => Seat::Leaf,
+        Some(cluster) if cluster.advertise.is_some() => Seat::Pool,
+        Some(_) => Seat::Site,
+    }
+}
 
 struct Link {
     handle: LinkHandle,
-    /// Starts with the first frame, so a cluster without entities has no task here.
+    /// Starts with the first frame, so a cluster without jobs has no task here.
     sender: Option<mpsc::Sender<Vec<u8>>>,
     /// The pieces of the frame that is arriving.
     arriving: Vec<u8>,
 }
 
-impl Links {
-    pub(super) fn peers(&self) -> Vec<NodeId> {
-        self.0.lock().keys().copied().collect()
+impl JobLinks {
+    pub(crate) fn add_listener(&self, listener: Weak<dyn JobListener>) {
+        self.listeners.lock().push(listener);
+    }
+
+    pub(crate) fn peers(&self) -> Vec<NodeId> {
+        self.links.lock().keys().copied().collect()
     }
 
     /// A frame without a link is dropped. The next link begins anew.
-    pub(super) fn send(&self, peer: NodeId, kind: &str, frame: &[u8]) {
-        let mut links = self.0.lock();
+    pub(crate) fn send(&self, peer: NodeId, job: &str, frame: &[u8]) {
+        let mut links = self.links.lock();
         let Some(link) = links.get_mut(&peer) else { return };
         let sender = link.sender.get_or_insert_with(|| {
             let (sender, frames) = mpsc::channel(WAITING_FRAMES);
             tokio::spawn(send_pieces(link.handle.clone(), frames));
             sender
         });
-        let whole = [&[kind.len() as u8], kind.as_bytes(), frame].concat();
+        let whole = [&[job.len() as u8], job.as_bytes(), frame].concat();
         if let Err(TrySendError::Full(_)) = sender.try_send(whole) {
             warn!(
-                "closing the link to {}: it takes no frames of entities",
+                "closing the link to {}: it takes no frames of entities and rules",
                 link.handle.peer().name
             );
             link.handle.close("the queue is full");
         }
     }
 
-    pub(super) fn say_stopped(&self, kind: &str) {
-        self.peers().into_iter().for_each(|peer| self.send(peer, kind, &[]));
+    pub(crate) fn say_stopped(&self, job: &str) {
+        self.peers().into_iter().for_each(|peer| self.send(peer, job, &[]));
+    }
+
+    fn tell(&self, call: impl Fn(&dyn JobListener)) {
+        self.listeners.lock().iter().filter_map(Weak::upgrade).for_each(|it| call(&*it));
     }
 
     /// Returns the frame that this piece completes.
     fn receive(&self, peer: NodeId, piece: &[u8]) -> Option<Bytes> {
-        let mut links = self.0.lock();
+        let mut links = self.links.lock();
         let link = links.get_mut(&peer)?;
         let (is_last, bytes) = piece.split_first()?;
         if link.arriving.len() + bytes.len() > KEYED_FRAME_BYTES_MAX {
@@ -104,34 +134,28 @@ async fn send_pieces(link: LinkHandle, mut frames: mpsc::Receiver<Vec<u8>>) {
     }
 }
 
-impl LinkPart for Shared {
+impl LinkPart for JobLinks {
     fn peer_up(&self, link: &LinkHandle) {
         let peer = link.peer().id;
         let new = Link { handle: link.clone(), sender: None, arriving: Vec::new() };
-        self.links.0.lock().insert(peer, new);
-        self.all_slots().iter().for_each(|slot| slot.send(Event::Link(peer, true)));
+        self.links.lock().insert(peer, new);
+        self.tell(|listener| listener.handle_link(peer, true));
     }
 
     fn peer_down(&self, peer: NodeId) {
-        self.links.0.lock().remove(&peer);
-        self.all_slots().iter().for_each(|slot| slot.send(Event::Link(peer, false)));
+        self.links.lock().remove(&peer);
+        self.tell(|listener| listener.handle_link(peer, false));
     }
 
     fn take_frame(&self, peer: NodeId, frame: &PeerFrame) -> bool {
         let PeerFrame::Keyed(piece) = frame else { return false };
         let deliver = |whole: Bytes| {
             let end = 1 + usize::from(*whole.first()?);
-            let slot = self.slot(str::from_utf8(whole.get(1..end)?).ok()?)?;
-            let frame = whole.slice(end..);
-            slot.send(if frame.is_empty() {
-                Event::Link(peer, true)
-            } else {
-                Event::Frame(peer, frame)
-            });
+            let job = str::from_utf8(whole.get(1..end)?).ok()?;
+            self.tell(|listener| listener.handle_frame(peer, job, &whole.slice(end..)));
             Some(())
         };
-        // A job that opens later greets its peers.
-        self.links.receive(peer, piece).and_then(deliver);
+        self.receive(peer, piece).and_then(deliver);
         true
     }
 }
