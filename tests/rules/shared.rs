@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use futures_util::future::join_all;
 use outpost_node::config::Config;
 use serde_json::{Value, json};
 
@@ -152,6 +153,27 @@ async fn a_state_goes_on_when_a_second_member_joins_and_when_each_node_gets_the_
     }
     assert_eq!(next_json(&mut results).await, json!({ "n": 12, "total": 78 }));
     assert_eq!(status(nodes[1].http(), "sum").await["rule"]["each_node"], true);
+}
+
+#[e2e]
+async fn the_messages_that_were_kept_for_an_absent_keeper_all_leave_at_its_return() {
+    let site = Site::new();
+    let first = start(in_pool(site.config("a", &[]))).await;
+    let second = start(in_pool(site.config("b", &[&first]))).await;
+    let nodes = [first, second];
+    add(nodes[0].http(), "sum", SUM, "out").await;
+    let follower = &nodes[1 - runner_among(&nodes, "sum").await];
+    reaches(follower.http(), "sum", "/counts/copies", 1).await;
+    let [first, second] = nodes;
+    let second = second.stop().await;
+    let sensor = Client::connect(first.mqtt(), Options::v5("sensor")).await;
+    for _ in 0..90 {
+        join_all((0..100).map(|_| sensor.publish("plant/a", r#"{"v":1}"#, 1))).await;
+    }
+    reaches(first.http(), "sum", "/counts/fired", 750).await;
+    assert_eq!(status(first.http(), "sum").await["queued"], 9_000);
+    let _second = start(second).await;
+    reaches(first.http(), "sum", "/queued", 0).await;
 }
 
 #[e2e]

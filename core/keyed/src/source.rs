@@ -69,6 +69,10 @@ impl Source {
         &self.released
     }
 
+    pub fn deleted_upto(&self) -> Option<u64> {
+        Some(self.deleted_upto).filter(|upto| *upto > 0)
+    }
+
     pub fn done_upto(&self) -> u64 {
         self.done.map_or(0, |(upto, _)| upto)
     }

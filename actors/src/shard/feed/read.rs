@@ -20,11 +20,15 @@ use crate::shard::{Events, Scheduler, Sessions, Shard, ShardJournal};
 /// Rows of one scan.
 const PAGE_ROWS: usize = 128;
 
+/// Rows that one release deletes. Higher: the return of a keeper holds the data thread for longer.
+const RELEASED_ROWS: usize = 4_096;
+
 impl Sessions {
+    /// The last page may exceed `count_max`.
     fn rows_below(
         &self,
         session: SessionId,
-        end: u64,
+        (end, count_max): (u64, usize),
         scheduler: &Scheduler,
         journal: &ShardJournal,
         events: &mut Events,
@@ -39,7 +43,7 @@ impl Sessions {
                 journal,
                 events,
             )?;
-            if page.is_empty() {
+            if page.is_empty() || rows.len() >= count_max {
                 return Ok(rows);
             }
             rows.extend(page);
@@ -124,7 +128,7 @@ impl Shard {
                 end,
                 self.sessions.rows_below(
                     session,
-                    end,
+                    (end, usize::MAX),
                     &self.scheduler,
                     &self.journal,
                     &mut self.events,
@@ -133,6 +137,19 @@ impl Shard {
         }
         read.into_iter().for_each(|(session, end, rows)| self.delete_below(session, end, rows));
         Ok(())
+    }
+
+    /// Like [`Shard::ack_feed`], for any number of entries. `false`: some are left for another call.
+    pub fn release_feed(&mut self, name: &str, seq: u64, now: Now) -> Result<bool, FeedError> {
+        self.set_now(now);
+        let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
+        let end = seq.saturating_add(1).min(self.sessions[session].next_seq);
+        let Self { sessions, scheduler, journal, events, .. } = self;
+        let rows =
+            sessions.rows_below(session, (end, RELEASED_ROWS), scheduler, journal, events)?;
+        let cut = rows.last().filter(|_| rows.len() >= RELEASED_ROWS).map(|(seq, _)| seq + 1);
+        self.delete_below(session, cut.unwrap_or(end), rows);
+        Ok(cut.is_none())
     }
 
     /// Some entries of quiet topics that wait behind a backlog, each topic oldest first. The reader must have acknowledged all that

@@ -42,7 +42,7 @@ pub struct Start {
 #[derive(Debug, Default)]
 pub struct Turn {
     pub writes: Vec<Change>,
-    /// The entries of the feed up to this number are deleted in the same batch.
+    /// The entries of the feed up to this number may be deleted. If the batch takes only some, call [`Job::repeat_release`].
     pub released: Option<u64>,
     pub frames: Vec<(NodeId, Frame)>,
 }
@@ -128,7 +128,7 @@ impl Add for Counts {
 
 impl Turn {
     pub fn is_empty(&self) -> bool {
-        self.writes.is_empty() && self.frames.is_empty()
+        self.writes.is_empty() && self.frames.is_empty() && self.released.is_none()
     }
 }
 
@@ -139,6 +139,7 @@ impl Job {
         let head = rows.get(HEAD)?.map(|row| decode("the job's head", &row)).transpose()?;
         let Head { replica, mut source, offset_ms } = head.unwrap_or_default();
         source.begin_life(start.next_seq, start.date_ms, start.seed);
+        let released = source.deleted_upto();
         Ok(Self {
             me: start.me,
             prefix,
@@ -161,7 +162,7 @@ impl Job {
             greeted: Vec::new(),
             stand: None,
             frames: Vec::new(),
-            released: None,
+            released,
             keeps_dropped: false,
             is_header_changed: false,
             is_head_changed: true,
@@ -314,6 +315,11 @@ impl Job {
             runner.take(self.replica.found());
             self.is_header_changed = true;
         }
+    }
+
+    /// Puts the last release into the next turn again.
+    pub fn repeat_release(&mut self) {
+        self.released = self.source.deleted_upto();
     }
 
     /// `changes` are those of the work in this turn.

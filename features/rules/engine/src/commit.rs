@@ -22,6 +22,8 @@ pub struct Commit {
     pub(crate) cleared: Vec<Vec<u8>>,
     pub(crate) rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     pub(crate) cursors: Vec<(Arc<str>, u64)>,
+    /// Cursors of shared rules. They may pass more entries than one batch deletes.
+    pub(crate) releases: Vec<(Arc<str>, u64)>,
     /// Cursors of the entries that were taken from memory.
     pub(crate) live_cursors: Vec<(Arc<str>, u64)>,
     /// Each with the feed of its rule.
@@ -49,6 +51,8 @@ pub struct Frame {
 pub struct Receipt {
     pub(crate) congestions: BTreeMap<Arc<str>, Congestion>,
     pub(crate) refusals: Vec<(Arc<str>, String)>,
+    /// The feeds that still have released entries.
+    pub(crate) unreleased: Vec<Arc<str>>,
 }
 
 impl Commit {
@@ -62,6 +66,7 @@ impl Commit {
             && self.cleared.is_empty()
             && self.rows.is_empty()
             && self.cursors.is_empty()
+            && self.releases.is_empty()
             && self.failure.is_none()
     }
 
@@ -92,6 +97,11 @@ impl Commit {
         self.retries.into_iter().for_each(|(feed, sample)| retry(shard, &feed, sample, now));
         self.forwards.iter().for_each(|(feed, to, entry)| shard.forward_entry(feed, *to, entry));
         let mut receipt = Receipt::default();
+        for (feed, seq) in self.releases {
+            if shard.release_feed(&feed, seq, now) != Ok(true) {
+                receipt.unreleased.push(feed);
+            }
+        }
         for (rule, origin, output) in self.outputs {
             receipt.deliver(shard, rule, origin, output, now);
         }

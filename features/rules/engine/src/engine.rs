@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_actors::shard::{FeedSpec, FeedView};
-use outpost_keyed::{Seat, Unreadable, rows_of_job};
+use outpost_keyed::{Job, Seat, Unreadable, rows_of_job};
 use outpost_model::NodeId;
 use outpost_rule_sql::{State, StateLimits};
 use outpost_store::Store;
@@ -350,6 +350,11 @@ impl Engine {
                 rule.congestion = Some(congestion);
                 wake(&mut self.wakes, rule, Some(now_ms));
             }
+        }
+        for feed in receipt.unreleased {
+            let Some(rule) = self.rules.get_mut(&feed) else { continue };
+            rule.share.iter_mut().filter_map(Share::job).for_each(Job::repeat_release);
+            wake(&mut self.wakes, rule, Some(now_ms));
         }
         receipt.refusals.iter().for_each(|(feed, cause)| self.handle_refusal(feed, cause, now_ms));
     }

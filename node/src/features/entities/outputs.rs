@@ -23,6 +23,7 @@ const LINEAGE: &[u8; 8] = b"entities";
 #[derive(Debug, Default)]
 pub(super) struct Receipt {
     pub refusals: Vec<String>,
+    pub has_more_to_release: bool,
     /// The topic of an output whose receiver is full now.
     pub congested: Option<String>,
 }
@@ -36,10 +37,10 @@ pub(super) fn apply(
     outputs: Vec<Output>,
     now: Now,
 ) -> Result<Receipt, FeedError> {
-    turn.released.map(|seq| shard.ack_feed(feed, seq, now)).transpose()?;
+    let is_released = turn.released.map_or(Ok(true), |seq| shard.release_feed(feed, seq, now))?;
     turn.writes.into_iter().for_each(|Change { key, value }| shard.write_reader_row(key, value));
     let date = shard.time(now).date;
-    let mut receipt = Receipt::default();
+    let mut receipt = Receipt { has_more_to_release: !is_released, ..Receipt::default() };
     for output in outputs {
         let origin = ResultOrigin {
             lineage: Bytes::from_static(LINEAGE),

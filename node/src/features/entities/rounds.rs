@@ -242,7 +242,7 @@ impl<'a> Rounds<'a> {
         let Round { mut turn, work } = round;
         let frames = std::mem::take(&mut turn.frames);
         let (shared, slot) = (self.shared, self.slot);
-        if !turn.writes.is_empty() || !work.outputs.is_empty() {
+        if !turn.is_empty() || !work.outputs.is_empty() {
             let (feed, outputs) = (Arc::clone(&slot.feed), work.outputs);
             let apply =
                 move |shard: &mut Shard, now| outputs::apply(shard, &feed, turn, outputs, now);
@@ -256,6 +256,9 @@ impl<'a> Rounds<'a> {
                 shared.links.peers().into_iter().for_each(|it| slot.send(Event::Link(it, true)));
             }
             receipt.refusals.into_iter().for_each(|it| slot.note_refusal(it, clock::now().mono_ms));
+            if receipt.has_more_to_release {
+                job.job.repeat_release();
+            }
             self.congested = receipt.congested.or(self.congested.take());
         }
         frames

@@ -110,7 +110,7 @@ impl Rule {
         let turn = job.end_turn(&view, changes);
         let is_idle = turn.is_empty() && job.poll_read() == wanted;
         round.commit.rows.extend(turn.writes.into_iter().map(|it| (it.key, it.value)));
-        round.commit.cursors.extend(turn.released.map(|seq| (Arc::clone(&self.feed), seq)));
+        round.commit.releases.extend(turn.released.map(|seq| (Arc::clone(&self.feed), seq)));
         round.commit.frames.extend(turn.frames.iter().map(|(peer, frame)| Frame {
             peer: *peer,
             name: Arc::clone(&share.name),
