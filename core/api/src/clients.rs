@@ -40,7 +40,7 @@ routes! {
         errors: [404],
     }
     /// Moves the messages that an actor has set aside to the end of its mailbox. `drained` counts them.
-    RetryQueue = POST "/api/v1/client/queue/retry" for Operator, loopback {
+    RetryQueue = POST "/api/v1/client/queue/retry" for Operator {
         query: DrainQueueQuery,
         answer: QueueDrained,
         errors: [404],
