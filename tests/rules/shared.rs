@@ -69,8 +69,8 @@ async fn after_a_cut_of_two_members_one_state_has_all_messages_and_no_result_com
     let site = Site::new();
     let nodes = Box::pin(pair(&site)).await;
     let mut results = subscriber(&nodes[0], &nodes[1]).await;
-    add(nodes[0].http(), "steps", STEPS, "out").await;
-    cut(&nodes, "steps").await;
+    add(nodes[0].http(), "steps", &format!("{STEPS} WHERE v > 0"), "out").await;
+    cut(&nodes, &["steps"]).await;
     for v in 1..=3 {
         send(nodes[0].mqtt(), "plant/a", v).await;
         send(nodes[1].mqtt(), "plant/b", 10 * v).await;
@@ -100,12 +100,11 @@ async fn each_message_of_a_cut_is_in_one_window_whether_that_was_closed_or_open(
     let site = Site::new();
     let nodes = Box::pin(pair(&site)).await;
     let mut results = subscriber(&nodes[0], &nodes[1]).await;
-    let short = "SELECT count(*) AS n FROM 'plant/+' GROUP BY topic(2), TUMBLINGWINDOW(ms, 200)";
-    let long = "SELECT count(*) AS n FROM 'plant/+' GROUP BY SESSIONWINDOW(hh, 2, 1)";
+    let short = "SELECT count(*) AS n FROM 'plant/+' WHERE v > 0 GROUP BY topic(2), TUMBLINGWINDOW(ms, 200)";
+    let long = "SELECT count(*) AS n FROM 'plant/+' WHERE v > 0 GROUP BY SESSIONWINDOW(hh, 2, 1)";
     add(nodes[0].http(), "short", short, "out").await;
     add(nodes[0].http(), "long", long, "out").await;
-    runner_among(&nodes, "long").await;
-    cut(&nodes, "short").await;
+    cut(&nodes, &["short", "long"]).await;
     for (node, topic) in nodes.iter().zip(["plant/a", "plant/b"]) {
         send(node.mqtt(), topic, 1).await;
         reaches(node.http(), "long", "/counts/collected", 1).await;
@@ -257,6 +256,67 @@ async fn a_window_waits_for_a_site_of_another_hub() {
     reaches(other.http(), "runs", "/state_keys", 0).await;
 }
 
+#[e2e]
+async fn a_runner_that_starts_without_the_hub_keeps_the_window_of_its_site_open() {
+    let fleet = Fleet::start_with(|config| *config = in_pool(config.clone())).await;
+    let other = fleet.member_with("cloud-2", |it| it.advertise = Some(it.bind)).await;
+    let leaf = fleet.leaf("cold").await;
+    let sql = "SELECT topic(1) AS site FROM '+/pump' GROUP BY topic(1), SESSIONWINDOW(ss, 60, 3)";
+    let flags = ["--dialect", "aws", "--publish", "out", "--once", "--on", "cloud-2", "--sql", sql];
+    outpost(other.http(), &[&["rule", "add", "runs"], &flags[..]].concat()).await;
+    reaches(fleet.hub.http(), "runs", "/runner", "cloud-2").await;
+    until("the site's messages reach the rule", async || {
+        send(leaf.mqtt(), "cold/pump", 1).await;
+        status(other.http(), "runs").await["counts"]["collected"] != 0
+    })
+    .await;
+    let _leaf = leaf.stop().await;
+    let stopped = other.stop().await;
+    let without_hub = async {
+        let other = stopped.start().await;
+        let mut results = listener(other.mqtt(), "out").await;
+        // These windows end later than that of the site.
+        for _ in 0..2 {
+            send(other.mqtt(), "warm/pump", 1).await;
+            assert_eq!(next_json(&mut results).await, json!({ "site": "warm" }));
+        }
+        reaches(other.http(), "runs", "/state_keys", 1).await;
+    };
+    Box::pin(fleet.without_hub(without_hub)).await;
+}
+
+#[e2e]
+async fn a_member_that_has_handed_over_waits_for_the_newer_state_after_its_start() {
+    let site = Site::new();
+    let config = |name, seeds: &[&Member]| in_pool(site.config(name, seeds));
+    let a = start(config("a", &[])).await;
+    let b = start(config("b", &[&a])).await;
+    linked(&[&a, &b]).await;
+    add(a.http(), "steps", STEPS, "out").await;
+    let mut nodes = vec![a, b];
+    let first = nodes.remove(runner_among(&nodes, "steps").await);
+    let heir = nodes.remove(0);
+    reaches(heir.http(), "steps", "/counts/copies", 1).await;
+    let aside = outpost(heir.http(), &["rule", "aside", "steps"]).await;
+    assert!(aside.stderr.contains("so ask that node too"), "{}", aside.stderr);
+    send(first.mqtt(), "plant/a", 1).await;
+    reaches(first.http(), "steps", "/queued", 0).await;
+    let first = first.stop().await;
+    send(heir.mqtt(), "plant/a", 2).await;
+    reaches(heir.http(), "steps", "/counts/fired", 1).await;
+    let heir = heir.stop().await;
+
+    let first = start(first).await;
+    let mut results = listener(first.mqtt(), "out").await;
+    send(first.mqtt(), "plant/a", 3).await;
+    until("the wait is a problem", async || {
+        problems(first.http()).await.contains("reaches only 1 of the rule's 2 keepers")
+    })
+    .await;
+    let _heir = start(heir).await;
+    assert_eq!(next_json(&mut results).await, json!({ "v": 3, "before": 2 }));
+}
+
 pub(super) fn in_pool(mut config: Config) -> Config {
     cluster(&mut config).advertise = Some(cluster(&mut config).bind);
     config.rules.takeover_s = 1;
@@ -307,11 +367,23 @@ async fn pair(site: &Site) -> [Member; 2] {
     [a, b]
 }
 
-async fn cut(nodes: &[Member; 2], rule: &str) {
-    let follower = &nodes[1 - runner_among(nodes, rule).await];
-    reaches(follower.http(), rule, "/counts/copies", 1).await;
+/// The rules must skip a `v` of 0.
+async fn cut(nodes: &[Member; 2], rules: &[&str]) {
+    for rule in rules {
+        let follower = &nodes[1 - runner_among(nodes, rule).await];
+        reaches(follower.http(), rule, "/counts/copies", 1).await;
+        // The first copy does not list its node as a keeper yet. The commit of this message does.
+        send(follower.mqtt(), "plant/none", 0).await;
+        reaches(follower.http(), rule, "/queued", 0).await;
+    }
+    let all = || nodes.iter().flat_map(|node| rules.iter().map(move |rule| (node, *rule)));
+    for (node, rule) in all() {
+        reaches(node.http(), rule, "/queued", 0).await;
+    }
     nodes[0].set_cut(true);
-    reaches(follower.http(), rule, "/state", "running").await;
+    for (node, rule) in all() {
+        reaches(node.http(), rule, "/state", "running").await;
+    }
 }
 
 async fn send(mqtt: SocketAddr, topic: &str, v: u64) {

@@ -14,6 +14,7 @@ pub enum Needs {
     /// Each side of a cut runs.
     Any,
     /// A lone keeper of three pauses. Either of two goes on, so an even split runs on both sides.
+    /// A keeper that has left the job to another one at its stop needs a majority after its start.
     #[default]
     Half,
     /// At most one side runs, once the cut is noticed. With two keepers, the absence of either one pauses the job.
@@ -26,6 +27,8 @@ pub struct View {
     /// This node has the job's code.
     pub keeps: bool,
     pub needs: Needs,
+    /// The job's outputs do not depend on its earlier work, so an old copy may run it.
+    pub is_stateless: bool,
     /// This node decides alone, whichever keepers its copy lists.
     pub is_alone: bool,
     pub is_draining: bool,
@@ -118,16 +121,16 @@ impl Facts<'_> {
         self.peers.get(&keeper).map_or(self.view.expects(keeper), |it| it.stand.keeps)
     }
 
-    /// `None`: this node reaches enough keepers.
-    pub fn pause(&self) -> Option<Standing> {
+    /// `None`: this node reaches enough keepers. `is_stale`: it knows that the job has gone on without its copy.
+    pub fn pause(&self, is_stale: bool) -> Option<Standing> {
         let listed = self.header.filter(|_| self.is_keeper())?.keepers();
         let others: Vec<_> = listed.filter(|it| *it != self.me && self.still_keeps(*it)).collect();
         let reached = 1 + others.iter().filter(|it| self.peers.contains_key(it)).count();
         let keepers = 1 + others.len();
         let is_enough = match self.view.needs {
             Needs::Any => true,
-            Needs::Half => 2 * reached >= keepers,
-            Needs::Majority => 2 * reached > keepers,
+            Needs::Half if !is_stale || self.view.is_stateless => 2 * reached >= keepers,
+            Needs::Half | Needs::Majority => 2 * reached > keepers,
         };
         (!is_enough).then_some(Standing::Paused { reached, keepers })
     }

@@ -175,13 +175,16 @@ impl Rule {
                 let query = ExplainRuleQuery { topic, payload: message, clientid: id };
                 rule.ask(ExplainRule::call().query(&query), show::why)
             }
-            Verb::Aside { retry: true, rule, .. } => {
-                rule.ask(RetryAside::call(), |done| format!("retried {}\n", done.retried))
+            Verb::Aside { retry, drop, rule, .. } => {
+                if retry {
+                    rule.ask(RetryAside::call(), |done| format!("retried {}\n", done.retried))?;
+                } else if drop {
+                    rule.ask(DropAside::call(), |done| format!("dropped {}\n", done.dropped))?;
+                } else {
+                    rule.list_aside()?;
+                }
+                rule.name_other_runner()
             }
-            Verb::Aside { drop: true, rule, .. } => {
-                rule.ask(DropAside::call(), |done| format!("dropped {}\n", done.dropped))
-            }
-            Verb::Aside { rule, .. } => rule.list_aside(),
         }
     }
 }
@@ -225,6 +228,17 @@ impl Named {
         show: fn(&R::Answer) -> String,
     ) -> Result<(), Failure> {
         self.node.ask(call.at(&self.name), show)
+    }
+
+    /// A shared rule sets messages aside at its runner, so an empty answer of another node proves nothing.
+    fn name_other_runner(&self) -> Result<(), Failure> {
+        let status = self.node.api.fetch(ShowRule::call().at(&self.name))?.exact()?.status;
+        if let Some(runner) = status.runner.filter(|_| status.state == "elsewhere") {
+            eprintln!(
+                "these are only this node's messages; the rule runs on {runner:?}, so ask that node too"
+            );
+        }
+        Ok(())
     }
 
     /// Prints page by page, so that the list need not fit into memory. With `--json`, all pages are one object.

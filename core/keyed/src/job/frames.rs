@@ -130,12 +130,17 @@ impl Job {
             Ok(is_new_copy) => {
                 self.counts.copies += u64::from(is_new_copy);
                 self.is_head_changed |= is_new_copy;
+                if !self.replica.is_filling() && std::mem::take(&mut self.past.has_worked_alone) {
+                    self.counts.lost_branches += u64::from(is_new_copy);
+                    self.is_head_changed = true;
+                }
                 self.send(peer, Body::Confirm { session });
             }
             Err(Gap) => return self.end_session(),
         }
         if !self.replica.is_filling() {
             self.newer_copies.clear();
+            self.is_stale = false;
             let step_ms = time_ms.wrapping_sub(self.time_ms).cast_signed();
             self.offset_ms = self.offset_ms.wrapping_add(step_ms);
             self.time_ms = time_ms;

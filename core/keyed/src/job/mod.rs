@@ -55,6 +55,8 @@ pub struct Counts {
     pub copies: u64,
     /// Times at which a short feed has released entries that an absent keeper lacks.
     pub early_releases: u64,
+    /// Times at which this node has dropped work that it had done without any other keeper.
+    pub lost_branches: u64,
 }
 
 /// The one row of a job that belongs to this node alone.
@@ -66,9 +68,24 @@ struct Head {
     source: Source,
     #[n(2)]
     offset_ms: i64,
+    #[n(3)]
+    #[cbor(default)]
+    past: Past,
+}
+
+/// What this node knows about the age of its copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+struct Past {
+    /// This node was about to stop, and another one was the runner.
+    #[n(0)]
+    has_left: bool,
+    /// This node has changed the state, and no other keeper has followed it since.
+    #[n(1)]
+    has_worked_alone: bool,
 }
 
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Job {
     me: NodeId,
     prefix: Vec<u8>,
@@ -79,6 +96,9 @@ pub struct Job {
     /// The job's time minus this node's stamps.
     offset_ms: i64,
     time_ms: u64,
+    past: Past,
+    /// The job has gone on since this node's last stop, and no runner has updated the copy yet.
+    is_stale: bool,
     choice: Option<Choice>,
     standing: Standing,
     /// The monotonic time at which this node has reached enough keepers last.
@@ -122,6 +142,7 @@ impl Add for Counts {
             takeovers: self.takeovers + more.takeovers,
             copies: self.copies + more.copies,
             early_releases: self.early_releases + more.early_releases,
+            lost_branches: self.lost_branches + more.lost_branches,
         }
     }
 }
@@ -137,7 +158,7 @@ impl Job {
         let prefix = rows_of_job(name);
         let rows = Scoped::new(rows, prefix.clone());
         let head = rows.get(HEAD)?.map(|row| decode("the job's head", &row)).transpose()?;
-        let Head { replica, mut source, offset_ms } = head.unwrap_or_default();
+        let Head { replica, mut source, offset_ms, past } = head.unwrap_or_default();
         source.begin_life(start.next_seq, start.date_ms, start.seed);
         let released = source.deleted_upto();
         Ok(Self {
@@ -149,6 +170,8 @@ impl Job {
             source,
             offset_ms,
             time_ms: 0,
+            past,
+            is_stale: past.has_left,
             choice: None,
             standing: Standing::Choosing,
             had_quorum_ms: start.now_ms,
@@ -329,7 +352,8 @@ impl Job {
         let mut writes = std::mem::take(&mut self.replica.writes);
         if std::mem::take(&mut self.is_head_changed) || !writes.is_empty() {
             let replica = self.replica.record.clone();
-            let head = Head { replica, source: self.source.clone(), offset_ms: self.offset_ms };
+            let source = self.source.clone();
+            let head = Head { replica, source, offset_ms: self.offset_ms, past: self.past };
             writes.push(Change { key: HEAD.to_vec(), value: Some(encode(&head)) });
         }
         writes.iter_mut().for_each(|it| it.key = [&self.prefix[..], &it.key].concat());
@@ -343,6 +367,9 @@ impl Job {
         let Some(runner) = &mut self.runner else { return };
         let header = self.replica.found();
         let is_alone = header.keepers.len() == 1 && runner.followers.is_empty();
+        let has_no_keeper = header.keepers().all(|id| !self.peers.contains_key(&id));
+        self.past.has_worked_alone |=
+            has_no_keeper && header.keepers.len() > 1 && !changes.is_empty();
         if std::mem::take(&mut self.is_header_changed) || !changes.is_empty() {
             header.position.number += 1;
             header.time_ms = self.time_ms;

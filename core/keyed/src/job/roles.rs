@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use outpost_model::NodeId;
 
-use super::Job;
+use super::{Job, Past};
 use crate::choice::{self, Announcement, Choice, Part, Role, Traits};
 use crate::frame::{Header, Stand};
 use crate::runner::Runner;
@@ -22,7 +22,7 @@ impl Job {
         let facts = self.facts(view);
         let lacks = facts.lacks(facts.header);
         let is_keeper = facts.is_keeper() && newer_copy.is_none();
-        let pause = facts.pause();
+        let pause = facts.pause(self.is_stale);
         let is_behind = facts.is_behind(lacks);
         let has_waited = view.now_ms >= self.started_ms + view.takeover_ms;
         let has_state = is_keeper || facts.may_found(lacks, has_waited);
@@ -30,7 +30,8 @@ impl Job {
             self.had_quorum_ms = view.now_ms;
         }
         // The work pauses at once. The role stays, so that a new link or a restart moves no job.
-        let has_quorum = view.now_ms <= self.had_quorum_ms + view.takeover_ms / 2;
+        let has_grace = !self.is_stale && view.now_ms <= self.had_quorum_ms + view.takeover_ms / 2;
+        let has_quorum = pause.is_none() || has_grace;
         let may_run = view.keeps && has_state && has_quorum && !is_behind && newer_copy.is_none();
         let is_draining = self.review_drain(view);
         let (part, is_stuck) = self.choose(may_run, is_draining, view);
@@ -43,6 +44,7 @@ impl Job {
             }
         }
         self.follow_runner(view);
+        self.review_past(part.role, view);
         self.review_header(lacks, view);
         self.standing = match (part.role, pause) {
             (Role::Follows(id), _) => Standing::Follows(NodeId(id)),
@@ -67,6 +69,24 @@ impl Job {
             lacks: if self.runner.is_some() { 0 } else { lacks },
             is_preferred: view.is_preferred,
         });
+    }
+
+    fn review_past(&mut self, role: Role, view: &View) {
+        let is_follower =
+            |it: &Peer| it.stand.keeps && it.stand.part.role == Role::Follows(self.me.0);
+        let past = match role {
+            Role::Runs { .. } => {
+                self.is_stale = false;
+                let is_followed = self.peers.values().any(is_follower);
+                Past {
+                    has_left: false,
+                    has_worked_alone: self.past.has_worked_alone && !is_followed,
+                }
+            }
+            Role::Follows(_) => Past { has_left: view.is_draining || self.is_stale, ..self.past },
+            Role::Free | Role::Awaits(_) => self.past,
+        };
+        self.is_head_changed |= std::mem::replace(&mut self.past, past) != past;
     }
 
     /// Returns a node whose copy keeps this one from starting a run. A runner raises its epoch above such copies instead.

@@ -295,6 +295,7 @@ impl Cluster {
             is_preferred: false,
             keeps: own.keeps,
             needs: self.needs,
+            is_stateless: false,
             is_draining: own.is_draining,
             members: others(&|it| !it.is_forgotten),
             holders: others(&|it| it.keeps && !it.is_forgotten),

@@ -57,6 +57,69 @@ fn the_needs_decide_which_sides_of_a_cut_run() {
 }
 
 #[test]
+fn a_keeper_that_has_handed_over_at_its_stop_does_not_run_its_old_copy() {
+    for is_forgotten in [false, true] {
+        let mut cluster = Cluster::running(2, Needs::Half);
+        publish(&mut cluster, 0, 2);
+        cluster.nodes[0].is_draining = true;
+        cluster.settle();
+        cluster.kill(0);
+        if !is_forgotten {
+            publish(&mut cluster, 1, 2);
+        }
+        cluster.kill(1);
+        for _ in 0..2 {
+            cluster.start(0);
+            cluster.publish(0);
+            cluster.pass(3 * TAKEOVER_MS);
+            assert_eq!(cluster.job(0).standing(), Standing::Paused { reached: 1, keepers: 2 });
+            cluster.kill(0);
+        }
+        cluster.nodes[1].is_forgotten = is_forgotten;
+        assert_eq!(cluster.check_end(), Ok(()));
+        assert_eq!(cluster.outputs.len(), if is_forgotten { 4 } else { 6 });
+    }
+}
+
+#[test]
+fn a_keeper_that_has_caught_up_after_its_stop_takes_over_alone() {
+    let mut cluster = Cluster::running(2, Needs::Half);
+    cluster.nodes[0].is_draining = true;
+    cluster.settle();
+    cluster.kill(0);
+    cluster.start(0);
+    cluster.pass(TAKEOVER_MS);
+    cluster.kill(0);
+    cluster.kill(1);
+    cluster.start(0);
+    cluster.pass(3 * TAKEOVER_MS);
+    assert_eq!(cluster.runners(), [0]);
+}
+
+#[test]
+fn a_branch_that_loses_after_a_restart_is_counted_and_a_takeover_is_not() {
+    for (runs_old_copy, lost) in [(true, 1), (false, 0)] {
+        let mut cluster = Cluster::running(2, Needs::Half);
+        cluster.kill(0);
+        cluster.pass(2 * TAKEOVER_MS);
+        publish(&mut cluster, 1, 2);
+        if !runs_old_copy {
+            cluster.start(0);
+            cluster.pass(TAKEOVER_MS);
+        }
+        cluster.kill(1);
+        if runs_old_copy {
+            cluster.start(0);
+        }
+        cluster.pass(3 * TAKEOVER_MS);
+        publish(&mut cluster, 0, 1);
+        cluster.start(1);
+        cluster.pass(TAKEOVER_MS);
+        assert_eq!(cluster.job(1).counts().lost_branches, lost);
+    }
+}
+
+#[test]
 fn a_node_without_the_code_forwards_and_says_when_no_keeper_is_there() {
     let mut cluster = Cluster::new(2);
     cluster.nodes[1].keeps = false;

@@ -44,6 +44,8 @@ pub(crate) struct Waits<'a> {
     pub links: &'a BTreeMap<u64, Link>,
     /// A site is awaited only by the windows that have its messages alone.
     pub sites: &'a BTreeMap<u64, Link>,
+    /// The link of a source that is in neither list, if it may be a site of an absent hub.
+    pub unlisted: &'a dyn Fn(u64) -> Option<Link>,
     /// The rule gets the messages of other nodes.
     pub reads_cluster: bool,
     /// Any node may have messages for any group: the rule has one group, or this node has just started.
@@ -62,8 +64,13 @@ impl Link {
 }
 
 impl Waits<'_> {
-    fn link_of_only_source(&self, node: u64) -> Option<&Link> {
-        self.links.get(&node).or_else(|| self.sites.get(&node))
+    fn link_of_only_source(&self, node: u64) -> Option<Link> {
+        let listed = self.links.get(&node).or_else(|| self.sites.get(&node));
+        listed.copied().or_else(|| (self.unlisted)(node))
+    }
+
+    fn shared_away_ms(&self, node: u64) -> u64 {
+        SHARED_WINDOW_WAIT_MS_MAX.min((self.away_ms)(node))
     }
 }
 
@@ -99,7 +106,8 @@ impl Progress {
     pub fn reached_ms(&self, sources: Sources, now_ms: u64, waits: &Waits<'_>) -> u64 {
         let own_ms = match sources {
             Sources::Node(node) => {
-                self.of_node(node, waits.link_of_only_source(node), now_ms, (waits.away_ms)(node))
+                let link = waits.link_of_only_source(node);
+                self.of_node(node, link.as_ref(), now_ms, (waits.away_ms)(node))
             }
             Sources::Local | Sources::Several => now_ms,
         };
@@ -108,20 +116,25 @@ impl Progress {
         let nodes =
             waits.links.keys().filter(|_| is_open).chain(self.0.keys()).filter(|_| is_shared);
         let others = nodes.map(|node| {
-            let wait_ms = SHARED_WINDOW_WAIT_MS_MAX.min((waits.away_ms)(*node));
-            self.of_node(*node, waits.links.get(node), now_ms, wait_ms)
+            self.of_node(*node, waits.links.get(node), now_ms, waits.shared_away_ms(*node))
         });
         others
             .fold(own_ms.min(now_ms.saturating_sub(if is_open { TRANSIT_MS } else { 0 })), u64::min)
     }
 
-    /// A node that may still hold messages for a window of these sources.
-    pub fn absent(&self, sources: Sources, waits: &Waits<'_>) -> Option<u64> {
-        let is_away = |link: Option<&Link>| link.is_some_and(|link| !link.is_up);
+    /// A node that may still hold messages for a window of these sources, and that is no longer awaited.
+    pub fn absent(&self, sources: Sources, now_ms: u64, waits: &Waits<'_>) -> Option<u64> {
+        let is_given_up = |link: Option<Link>, wait_ms| {
+            link.is_some_and(|it| !it.is_up && now_ms >= it.since_ms.saturating_add(wait_ms))
+        };
         match sources {
             Sources::Local => None,
-            Sources::Node(node) => is_away(waits.link_of_only_source(node)).then_some(node),
-            Sources::Several => self.0.keys().copied().find(|node| is_away(waits.links.get(node))),
+            Sources::Node(node) => {
+                is_given_up(waits.link_of_only_source(node), (waits.away_ms)(node)).then_some(node)
+            }
+            Sources::Several => self.0.keys().copied().find(|node| {
+                is_given_up(waits.links.get(node).copied(), waits.shared_away_ms(*node))
+            }),
         }
     }
 
@@ -198,6 +211,7 @@ mod tests {
         let waits = Waits {
             links,
             sites: &BTreeMap::new(),
+            unlisted: &|_| None,
             reads_cluster: true,
             is_shared: false,
             away_ms: &|_| 2 * HOUR_MS,

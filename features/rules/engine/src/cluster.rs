@@ -15,6 +15,9 @@ use crate::{Owner, Program};
 /// Interval at which the links of the sites are looked at.
 const SITES_EVERY_MS: u64 = 250;
 
+/// The time that a hub has after its link for the list of its sites. A member of release 0.3 sends none.
+const SITE_LIST_WAIT_MS: u64 = 5_000;
+
 /// Less unobserved time is the difference of two readings, and no freeze.
 const JITTER: Duration = Duration::from_secs(1);
 
@@ -134,6 +137,22 @@ impl Cluster {
         for (site, is_up) in all {
             Link::observe(&mut self.sites, site, is_up, now.wall_ms);
         }
+    }
+
+    /// The link of a node that no hub has listed. It may be a site of a member that has not told of its sites since this node's start.
+    pub fn link_of_unlisted(
+        &self,
+        node: NodeId,
+        pool: &BTreeSet<NodeId>,
+        now_ms: u64,
+    ) -> Option<Link> {
+        let may_tell = |link: &Link| !link.is_up || now_ms < link.since_ms + SITE_LIST_WAIT_MS;
+        let is_unheard = |hub: &NodeId| {
+            !self.site_links.has_list_of(*hub) && self.links.get(&hub.0).is_some_and(may_tell)
+        };
+        let is_member = self.peer(node).is_some() || self.view.as_ref()?.forgotten.contains(&node);
+        let away = Link { is_up: false, since_ms: self.first_look_ms? };
+        (!is_member && pool.iter().any(is_unheard)).then_some(away)
     }
 
     pub fn peer(&self, id: NodeId) -> Option<&NodeView> {

@@ -55,6 +55,10 @@ impl SiteLinks {
         self.told.insert(member).then(|| encode(&List { sites: self.own.clone(), asks }))
     }
 
+    pub fn has_list_of(&self, hub: NodeId) -> bool {
+        self.of_hubs.contains_key(&hub)
+    }
+
     pub fn retain_hubs(&mut self, is_known: impl Fn(NodeId) -> bool) {
         self.of_hubs.retain(|hub, _| is_known(*hub));
     }

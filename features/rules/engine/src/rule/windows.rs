@@ -1,6 +1,7 @@
 //! The windows of a rule in a turn: when they close, and what an operator learns when one closes without a node's messages.
 
 use outpost_actors::shard::FeedEntry;
+use outpost_model::NodeId;
 use outpost_rule_sql::{Event, Sources};
 
 use super::turn::{Cause, Turn};
@@ -35,12 +36,11 @@ impl Turn<'_, '_> {
         let settings = self.round.judge.settings;
         let program = self.program;
         let definition = self.program.definition();
+        let is_site =
+            |node| cluster.sites.contains_key(&node) || cluster.peer(NodeId(node)).is_none();
         // After the takeover, such a node has a runner of its own, and no backlog for this one.
-        let runs_itself = |node| {
-            definition.once
-                && !cluster.sites.contains_key(&node)
-                && definition.runs_on(cluster.name(node))
-        };
+        let runs_itself =
+            |node| definition.once && !is_site(node) && definition.runs_on(cluster.name(node));
         let away_ms = |node| {
             settings.backlog_wait_ms.min(if runs_itself(node) {
                 settings.takeover_ms
@@ -53,16 +53,22 @@ impl Turn<'_, '_> {
         };
         let is_starting =
             cluster.first_look_ms.is_some_and(|first_ms| wall_ms < first_ms + settings.takeover_ms);
+        let now_ms = if shared.is_some() { self.round.now.wall_ms } else { wall_ms };
+        let me = self.round.me;
+        let unlisted = |node| {
+            let may_be_site = shared.is_some() && node != me.0;
+            may_be_site.then(|| cluster.link_of_unlisted(NodeId(node), &settings.pool, now_ms))?
+        };
         let waits = Waits {
             links: shared.map_or(&cluster.links, |shared| shared.links),
             sites: &cluster.sites,
+            unlisted: &unlisted,
             reads_cluster: definition.cluster
                 || shared.is_some()
                 || self.rule.reads_cluster == Some(true),
             is_shared: is_starting || program.plan.has_one_group(),
             away_ms: &away_ms,
         };
-        let now_ms = if shared.is_some() { self.round.now.wall_ms } else { wall_ms };
         while !self.is_over() {
             let progress = &self.rule.progress;
             let reached_ms = |sources| progress.reached_ms(sources, now_ms, &waits).min(wall_ms);
@@ -70,12 +76,11 @@ impl Turn<'_, '_> {
                 self.round.judge.window(program, &mut self.rule.state, (wall_ms, &reached_ms));
             let Some((window, judgement)) = closed else { return true };
             let Window { last, sources, is_early, is_partial, is_time_uncertain } = window;
-            let absent = self.rule.progress.absent(sources, &waits);
+            let absent = self.rule.progress.absent(sources, now_ms, &waits);
             if is_partial {
                 self.rule.counts.add("windows_partial", 1);
             } else if let Some(node) = absent.filter(|node| !runs_itself(*node)) {
-                let name =
-                    if cluster.sites.contains_key(&node) { "a site" } else { cluster.name(node) };
+                let name = if is_site(node) { "a site" } else { cluster.name(node) };
                 self.count_incomplete(&format!(
                     "while {name} is away (rules.backlog_wait_s, SHARED_WINDOW_WAIT_MS_MAX)"
                 ));

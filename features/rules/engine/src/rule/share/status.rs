@@ -48,7 +48,7 @@ impl Share {
             )
         });
         let fork = status.forked_ms.filter(|ms| now_ms.saturating_sub(*ms) < LISTED_MS).map(|_| {
-            let cause = "the rule has run on both sides of a cut, so ticks have come twice, and a window may have a result from each side";
+            let cause = "the rule has run on both sides of a cut, or on two members that were never up together, so a tick, an alarm or the result of a window may have come twice";
             past(Level::Warning, "runners", cause.to_owned(), "check the results of that time; with three members in the pool, a lone one pauses")
         });
         let silent = status.silent.iter().filter(|(_, since_ms)| now_ms >= *since_ms + SILENT_MS);
@@ -87,14 +87,19 @@ impl Rule {
         }
         status.halt = halt(standing, cluster);
         let has_lost = before == Standing::Runs && matches!(standing, Standing::Follows(_));
-        if has_lost && share.keeps && !share.circle.is_draining && now_ms >= share.rests_until_ms {
-            warn!(
-                "rule {} has run on both sides of a cut; the other side's state stays",
-                self.name()
-            );
-            status.forked_ms = Some(now_ms);
-        }
+        let is_cut =
+            has_lost && share.keeps && !share.circle.is_draining && now_ms >= share.rests_until_ms;
         let (old, new) = (std::mem::replace(&mut status.counts, job.counts()), job.counts());
+        if is_cut || new.lost_branches > old.lost_branches {
+            let is_told =
+                status.forked_ms.replace(now_ms).is_some_and(|ms| now_ms < ms + SILENT_MS);
+            if !is_told {
+                warn!(
+                    "rule {} has run on two members apart; the other one's state stays",
+                    self.name()
+                );
+            }
+        }
         self.counts.add("takeovers", new.takeovers - old.takeovers);
         self.counts.add("copies", new.copies - old.copies);
         self.counts.add("early_releases", new.early_releases - old.early_releases);

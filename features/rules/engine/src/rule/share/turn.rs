@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_actors::shard::FeedEntry;
-use outpost_keyed::{Change, Job, Page, Standing, Start, Unreadable, encode, rows_of_job};
+use outpost_keyed::{Change, Job, Page, Standing, Start, Unreadable, View, encode, rows_of_job};
 use outpost_model::NodeId;
 use outpost_rule_sql::Absence;
 
@@ -99,7 +99,8 @@ impl Rule {
             None => self.page(&reading, before, round),
         };
         let definition = self.program.as_ref().ok().map(|program| program.definition());
-        let view = share.view(job, definition, is_feed_short, round);
+        let is_stateless = self.program.as_ref().is_ok_and(|it| !it.plan.is_stateful());
+        let view = View { is_stateless, ..share.view(job, definition, is_feed_short, round) };
         job.advance(&view, page, &self.home.at(Vec::new()))?;
         if matches!(job.standing(), Standing::Follows(_)) || share.forwards_to.is_some() {
             share.own.take().into_iter().for_each(|own| self.retire(*own, round.commit));
