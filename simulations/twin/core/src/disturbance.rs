@@ -56,15 +56,15 @@ pub const DISTURBANCES: [(Disturbance, &str, Switch); 20] = [
     (Disturbance::Mixed, "mixed", On),
     (Disturbance::Alike, "alike", On),
     (Disturbance::OneConnection, "one-connection", Needs("a series belongs to its topic")),
-    (Disturbance::Members, "members", Needs("a rule acts once in a cluster")),
-    (Disturbance::Once, "once", Needs("the state of a rule outlasts a change of its runner")),
-    (Disturbance::Balancer, "balancer", Needs("a rule acts once in a cluster")),
-    (Disturbance::Move, "move", Needs("the state of a device follows the device")),
+    (Disturbance::Members, "members", On),
+    (Disturbance::Once, "once", On),
+    (Disturbance::Balancer, "balancer", On),
+    (Disturbance::Move, "move", Needs("all windows and alarms stay right when devices move")),
     (Disturbance::MemberDies, "member-dies", On),
     (Disturbance::Replace, "replace", On),
     (Disturbance::Restore, "restore", On),
-    (Disturbance::Ballast, "ballast", Needs("the state of a rule is never evicted")),
-    (Disturbance::Uneven, "uneven", Needs("a rule acts once in a cluster")),
+    (Disturbance::Ballast, "ballast", On),
+    (Disturbance::Uneven, "uneven", On),
 ];
 
 impl Disturbance {
