@@ -18,7 +18,7 @@ use actix_web::HttpRequest;
 use actix_web::web::ServiceConfig;
 use futures_util::future::BoxFuture;
 use outpost_actors::ports::Gate;
-use outpost_actors::shard::{ActorInfo, Probe, Service, ShardConfig};
+use outpost_actors::shard::{ActorInfo, Probe, Service, ShardConfig, Wait};
 use outpost_actors::tree::{ChildSpec, TreeMsg};
 use outpost_api::features::sites::SiteItem;
 use outpost_devices::{Removal, Scope};
@@ -210,6 +210,12 @@ pub trait Feature: Send + Sync + 'static {
     /// Runs when the node stops, while shard and links still serve.
     fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(ready(()))
+    }
+
+    /// The node calls this at intervals while it leaves the cluster without clients, and once with `false` when that ends. The
+    /// leave waits for the answer to be empty.
+    fn follow_leave(&self, _is_leaving: bool) -> BoxFuture<'_, Option<Wait>> {
+        Box::pin(ready(None))
     }
 
     fn routes(&self, api: &mut ServiceConfig) {

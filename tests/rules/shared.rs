@@ -98,7 +98,8 @@ async fn after_a_cut_of_two_members_one_state_has_all_messages_and_no_result_com
 #[e2e]
 async fn each_message_of_a_cut_is_in_one_window_whether_that_was_closed_or_open() {
     let site = Site::new();
-    let nodes = Box::pin(pair(&site)).await;
+    // The cut outlasts the wait of the windows.
+    let nodes = Box::pin(pair_with(&site, |config| config.rules.backlog_wait_s = 1)).await;
     let mut results = subscriber(&nodes[0], &nodes[1]).await;
     let short = "SELECT count(*) AS n FROM 'plant/+' WHERE v > 0 GROUP BY topic(2), TUMBLINGWINDOW(ms, 200)";
     let long = "SELECT count(*) AS n FROM 'plant/+' WHERE v > 0 GROUP BY SESSIONWINDOW(hh, 2, 1)";
@@ -121,6 +122,89 @@ async fn each_message_of_a_cut_is_in_one_window_whether_that_was_closed_or_open(
     }
     add(nodes[1].http(), "long", STEPS, "out").await;
     assert_eq!(next_json(&mut results).await, json!({ "n": 2, "partial": true }));
+}
+
+#[e2e]
+async fn no_side_of_a_short_cut_closes_a_window() {
+    let site = Site::new();
+    let nodes = Box::pin(pair(&site)).await;
+    let mut results = subscriber(&nodes[0], &nodes[1]).await;
+    let sql = "SELECT sum(v) AS total FROM 'plant/+' WHERE v > 0 GROUP BY topic(2), TUMBLINGWINDOW(ms, 200)";
+    add(nodes[0].http(), "sum", sql, "out").await;
+    // Its window ends later than any of the first rule.
+    let clock = "SELECT count(*) FROM 'plant/+' WHERE v > 0 GROUP BY SESSIONWINDOW(ss, 60, 3)";
+    add_to_each_node(&nodes, "clock", clock, "elsewhere").await;
+    cut(&nodes, &["sum"]).await;
+    send(nodes[0].mqtt(), "plant/a", 1).await;
+    send(nodes[1].mqtt(), "plant/b", 2).await;
+    for node in &nodes {
+        reaches(node.http(), "clock", "/counts/fired", 1).await;
+        let counts = &status(node.http(), "sum").await["counts"];
+        assert_eq!([&counts["collected"], &counts["fired"]], [1, 0]);
+    }
+    nodes[0].set_cut(false);
+    let winner = &nodes[runner_among(&nodes, "sum").await];
+    reaches(winner.http(), "sum", "/counts/fired", 2).await;
+    send(winner.mqtt(), "plant/c", 4).await;
+    let mut totals = Vec::new();
+    for _ in 0..3 {
+        totals.push(next_json(&mut results).await["total"].as_u64().unwrap());
+    }
+    totals.sort_unstable();
+    assert_eq!(totals, [1, 2, 4]);
+}
+
+#[e2e]
+async fn no_window_waits_for_a_member_that_has_stopped_in_order() {
+    for stops_runner in [true, false] {
+        let site = Site::new();
+        let a = start(in_pool(site.config("a", &[]))).await;
+        let b = start(in_pool(site.config("b", &[&a]))).await;
+        linked(&[&a, &b]).await;
+        let sql =
+            "SELECT sum(v) AS total FROM 'plant/+' WHERE v > 0 GROUP BY SESSIONWINDOW(ss, 60, 2)";
+        add(a.http(), "sum", sql, "out").await;
+        let mut nodes = vec![a, b];
+        let runner = runner_with_keeper(&nodes, "sum").await;
+        let stopping = nodes.remove(if stops_runner { runner } else { 1 - runner });
+        let mut results = subscriber(&nodes[0], &stopping).await;
+        send(stopping.mqtt(), "plant/a", 7).await;
+        let _stopped = stopping.stop().await;
+        assert_eq!(next_json(&mut results).await, json!({ "total": 7 }));
+        assert_eq!(status(nodes[0].http(), "sum").await["counts"]["windows_incomplete"], 0);
+    }
+}
+
+#[e2e]
+async fn a_member_that_leaves_closes_the_windows_that_only_it_has() {
+    let site = Site::new();
+    let a = start(in_pool(site.config("a", &[]))).await;
+    let b = start(in_pool(site.config("b", &[&a]))).await;
+    linked(&[&a, &b]).await;
+    let nodes = [a, b];
+    let [a, b] = &nodes;
+    let mut results = subscriber(a, b).await;
+    let sql = |name| {
+        format!("SELECT sum(v) AS {name} FROM 'plant/+' WHERE v > 0 GROUP BY COUNTWINDOW(2)")
+    };
+    add_to_each_node(&nodes, "own", &sql("own"), "out").await;
+    let flags =
+        ["--dialect", "aws", "--publish", "out", "--once", "--on", "b", "--sql", &sql("sole")];
+    outpost(b.http(), &[&["rule", "add", "sole"], &flags[..]].concat()).await;
+    reaches(a.http(), "sole", "/runner", "b").await;
+    add(a.http(), "kept", &sql("kept"), "out").await;
+    runner_with_keeper(&nodes, "kept").await;
+    send(b.mqtt(), "plant/a", 7).await;
+    outpost(b.http(), &["drain", "--leave", "--grace", "0s"]).await;
+
+    let mut closed = [next_json(&mut results).await, next_json(&mut results).await];
+    closed.sort_by_key(Value::to_string);
+    assert_eq!(
+        closed,
+        [json!({ "own": 7, "partial": true }), json!({ "sole": 7, "partial": true })]
+    );
+    send(a.mqtt(), "plant/a", 1).await;
+    assert_eq!(next_json(&mut results).await, json!({ "kept": 8 }));
 }
 
 #[e2e]
@@ -357,7 +441,12 @@ async fn runner_of_processes(nodes: &[Process], name: &str) -> usize {
 
 /// Two members of the pool. The relay of the first one cuts them apart.
 async fn pair(site: &Site) -> [Member; 2] {
+    Box::pin(pair_with(site, |_| ())).await
+}
+
+async fn pair_with(site: &Site, change: fn(&mut Config)) -> [Member; 2] {
     let hurry = |config: &mut Config| {
+        change(config);
         config.rules.takeover_s = 1;
         cluster(config).keep_alive_s = Some(1);
     };
@@ -367,14 +456,28 @@ async fn pair(site: &Site) -> [Member; 2] {
     [a, b]
 }
 
-/// The rules must skip a `v` of 0.
+async fn add_to_each_node(nodes: &[Member], name: &str, sql: &str, topic: &str) {
+    let flags = ["--dialect", "aws", "--publish", topic, "--each-node", "--sql", sql];
+    outpost(nodes[0].http(), &[&["rule", "add", name], &flags[..]].concat()).await;
+    for node in nodes {
+        reaches(node.http(), name, "/state", "running").await;
+    }
+}
+
+/// The runner among two members, once the other one is a keeper. The rule must skip a `v` of 0.
+async fn runner_with_keeper(nodes: &[Member], rule: &str) -> usize {
+    let runner = runner_among(nodes, rule).await;
+    let follower = &nodes[1 - runner];
+    reaches(follower.http(), rule, "/counts/copies", 1).await;
+    // The first copy does not list its node as a keeper yet. The commit of this message does.
+    send(follower.mqtt(), "plant/none", 0).await;
+    reaches(follower.http(), rule, "/queued", 0).await;
+    runner
+}
+
 async fn cut(nodes: &[Member; 2], rules: &[&str]) {
     for rule in rules {
-        let follower = &nodes[1 - runner_among(nodes, rule).await];
-        reaches(follower.http(), rule, "/counts/copies", 1).await;
-        // The first copy does not list its node as a keeper yet. The commit of this message does.
-        send(follower.mqtt(), "plant/none", 0).await;
-        reaches(follower.http(), rule, "/queued", 0).await;
+        runner_with_keeper(nodes, rule).await;
     }
     let all = || nodes.iter().flat_map(|node| rules.iter().map(move |rule| (node, *rule)));
     for (node, rule) in all() {

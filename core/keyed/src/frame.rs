@@ -44,6 +44,9 @@ pub(crate) enum Body {
         /// The feed has no further entry.
         #[n(2)]
         is_all: bool,
+        /// Of the `Pull`.
+        #[n(3)]
+        number: u64,
     },
     /// From the runner: every keeper has these entries, so the source may delete them.
     #[n(3)]
@@ -112,6 +115,9 @@ pub(crate) struct Pull {
     /// A keeper is away or slow, so no release comes.
     #[n(4)]
     pub is_held: bool,
+    /// A later pull replaces an earlier one, whose answer then counts for nothing.
+    #[n(5)]
+    pub number: u64,
 }
 
 /// A message on its way to the runner.

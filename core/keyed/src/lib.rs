@@ -23,7 +23,7 @@ mod source;
 mod standing;
 
 pub use frame::{Entry, Frame, Header};
-pub use job::{Counts, Job, Start, Turn};
+pub use job::{Contact, Counts, Job, Start, Turn};
 pub use origins::Origins;
 pub use place::{Place, Seat};
 pub use replica::LOG_BYTES_MAX;

@@ -40,11 +40,11 @@ impl Job {
                 self.is_head_changed |= self.pulls.get(&peer).is_some_and(|(it, _)| it.is_held);
             }
             Body::Release(marks) => self.handle_release(&marks),
-            Body::Entries { term, entries, is_all } => {
+            Body::Entries { term, number, entries, is_all } => {
                 let header = self.replica.header().filter(|it| it.position.term == term);
                 if let (Some(runner), Some(header)) = (&mut self.runner, header) {
                     let source = (peer, header.marks_of(peer));
-                    runner.handle_entries(source, entries, is_all, self.time_ms);
+                    runner.handle_entries(source, number, entries, is_all, self.time_ms);
                 }
             }
             Body::Follow { session, copy } => self.handle_follow(peer, session, copy),
@@ -89,6 +89,7 @@ impl Job {
             self.links.insert(id, None);
         }
         self.following.take_if(|it| it.runner == id && it.session.is_none());
+        self.absences.handle_stand(id, peer.stand.is_draining);
         self.peers.insert(id, peer);
     }
 

@@ -3,6 +3,7 @@
 //! A turn is: frames and changes of links, [`Job::advance`], the work on the waiting entries, and [`Job::end_turn`]. The caller syncs the
 //! rows of a turn before it sends the frames, and before it begins the next turn.
 
+mod contacts;
 mod frames;
 mod roles;
 
@@ -13,6 +14,8 @@ use minicbor::{Decode, Encode};
 use outpost_model::NodeId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use self::contacts::Absences;
+pub use self::contacts::Contact;
 use crate::choice::{Choice, Role};
 use crate::frame::{Body, Frame, Header, Pull, Stand};
 use crate::replica::{self, Replica};
@@ -112,6 +115,7 @@ pub struct Job {
     /// For each link: the stand that was sent last.
     links: BTreeMap<NodeId, Option<Stand>>,
     peers: BTreeMap<NodeId, Peer>,
+    absences: Absences,
     /// The last question of each runner, and whether it is answered.
     pulls: BTreeMap<NodeId, (Pull, bool)>,
     /// The peers that have to learn that this node has forgotten their frames.
@@ -181,6 +185,7 @@ impl Job {
             following: None,
             links: BTreeMap::new(),
             peers: BTreeMap::new(),
+            absences: Absences::default(),
             pulls: BTreeMap::new(),
             greeted: Vec::new(),
             stand: None,
@@ -299,6 +304,7 @@ impl Job {
                 &mut self.frames,
             )?;
         }
+        self.review_absences(view.now_ms);
         self.take_role(view);
         self.serve_runner(view, page);
         self.is_head_changed |= self.replica.sweep(&rows)?;
@@ -385,9 +391,10 @@ impl Job {
         let is_held = waits_ms > view.takeover_ms;
         let header = self.replica.found();
         for peer in self.peers.keys() {
-            self.frames.extend(runner.frames_for(*peer, header, is_held).map(|it| (*peer, it)));
+            let bodies = runner.frames_for(*peer, header, is_held, self.time_ms);
+            self.frames.extend(bodies.map(|it| (*peer, it)));
         }
-        for body in runner.frames_for(self.me, header, is_held) {
+        for body in runner.frames_for(self.me, header, is_held, self.time_ms) {
             self.handle_body(self.me, body);
         }
     }
@@ -416,7 +423,8 @@ impl Job {
         if pull.needs_answer || !page.entries.is_empty() {
             *is_done = true;
             let entries = self.source.send(page.entries);
-            let body = Body::Entries { term: pull.term, entries, is_all: page.is_all };
+            let Pull { term, number, .. } = *pull;
+            let body = Body::Entries { term, number, entries, is_all: page.is_all };
             if runner == self.me { self.handle_body(runner, body) } else { self.send(runner, body) }
         }
     }

@@ -14,6 +14,9 @@ use crate::marks::Marks;
 /// After the start of a run, the time for the sources to send their backlogs.
 const CATCH_UP_MS: u64 = 5_000;
 
+/// The least time between two pulls that ask a silent source for an answer.
+const ASK_EVERY_MS: u64 = 500;
+
 /// The next entry for the runner's work.
 #[derive(Debug, Clone, Copy)]
 pub struct Waiting<'a> {
@@ -36,18 +39,33 @@ pub(crate) struct Runner {
     /// `None` once the backlogs are handled.
     catching_up_until_ms: Option<u64>,
     inboxes: BTreeMap<NodeId, Inbox>,
+    /// The number of the last pull.
+    pulls: u64,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Inbox {
     /// Each with the job's time of its acceptance.
     entries: VecDeque<(u64, Entry)>,
-    is_asked: bool,
+    question: Option<Question>,
+    /// The next pull needs an answer, even if the source has no entry.
+    is_pressed: bool,
+    /// The job's time up to which the source has sent all its entries.
+    heard_ms: u64,
     is_all: bool,
     /// The last answer has left entries in the feed.
     has_more: bool,
     released: Marks,
     done: Option<(Marks, u64)>,
+}
+
+/// A pull without an answer.
+#[derive(Debug, Clone, Copy)]
+struct Question {
+    number: u64,
+    /// By the job's time.
+    asked_ms: u64,
+    needs_answer: bool,
 }
 
 impl Runner {
@@ -60,6 +78,7 @@ impl Runner {
             continues,
             catching_up_until_ms: Some(now_ms + CATCH_UP_MS),
             inboxes: BTreeMap::new(),
+            pulls: 0,
         }
     }
 
@@ -73,22 +92,37 @@ impl Runner {
         self.inboxes.clear();
     }
 
-    /// An answer to a question of an earlier link may repeat entries, so only a source without waiting entries is heard.
+    /// Only the answer to the last pull is heard, so that a source never has two pages on their way.
     pub fn handle_entries(
         &mut self,
         (source, handled): (NodeId, &Marks),
+        number: u64,
         entries: Vec<Entry>,
         is_all: bool,
         time_ms: u64,
     ) {
-        let Some(inbox) = self.inboxes.get_mut(&source).filter(|it| it.entries.is_empty()) else {
-            return;
-        };
+        let Some(inbox) = self.inboxes.get_mut(&source) else { return };
+        let Some(question) = inbox.question.take_if(|it| it.number == number) else { return };
         let new = entries.into_iter().filter(|entry| !handled.covers(entry.life, entry.seq));
         inbox.entries.extend(new.map(|entry| (time_ms.saturating_sub(entry.age_ms), entry)));
-        inbox.is_asked = false;
+        let last_ms = inbox.entries.back().map(|(accepted_ms, _)| *accepted_ms);
+        let times = last_ms.into_iter().chain(is_all.then_some(question.asked_ms));
+        inbox.heard_ms = times.fold(inbox.heard_ms, u64::max);
         inbox.is_all = is_all;
         inbox.has_more = !is_all;
+    }
+
+    /// The job's time up to which the work has taken all entries of a source.
+    pub fn heard_ms(&self, source: NodeId) -> u64 {
+        let of_inbox = |it: &Inbox| it.entries.front().map_or(it.heard_ms, |(ms, _)| *ms);
+        self.inboxes.get(&source).map_or(0, of_inbox)
+    }
+
+    /// Replaces a pull that waits for the next entry by one that needs an answer.
+    pub fn ask_again(&mut self, source: NodeId, time_ms: u64) {
+        let Some(inbox) = self.inboxes.get_mut(&source) else { return };
+        let is_due = |it: &mut Question| !it.needs_answer && time_ms >= it.asked_ms + ASK_EVERY_MS;
+        inbox.is_pressed |= inbox.question.take_if(is_due).is_some();
     }
 
     /// The oldest entry. A young run waits for the next page of each source, so that their backlogs keep the order of their times.
@@ -132,6 +166,7 @@ impl Runner {
         source: NodeId,
         header: &Header,
         is_held: bool,
+        time_ms: u64,
     ) -> impl Iterator<Item = Body> + use<> {
         let inbox = self.inboxes.entry(source).or_default();
         let stable = self.followers.stable().marks_of(source);
@@ -144,14 +179,17 @@ impl Runner {
             inbox.done = Some(done.clone());
             Body::Done { handled: done.0, open_from: done.1 }
         });
-        let pull = (inbox.entries.is_empty() && !inbox.is_asked).then(|| {
-            inbox.is_asked = true;
+        let pull = (inbox.entries.is_empty() && inbox.question.is_none()).then(|| {
+            self.pulls += 1;
+            let needs_answer = std::mem::take(&mut inbox.is_pressed) || !inbox.is_all;
+            inbox.question = Some(Question { number: self.pulls, asked_ms: time_ms, needs_answer });
             Body::Pull(Pull {
                 term: header.position.term,
                 continues: self.continues,
                 handled: header.marks_of(source).clone(),
-                needs_answer: !inbox.is_all,
+                needs_answer,
                 is_held,
+                number: self.pulls,
             })
         });
         [done, release, pull].into_iter().flatten()

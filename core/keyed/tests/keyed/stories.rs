@@ -1,6 +1,6 @@
 //! Single stories of a job: cuts, lost disks, new keepers and long absences.
 
-use outpost_keyed::{LOG_BYTES_MAX, Needs, PAGE_BYTES, Rows, Standing};
+use outpost_keyed::{Contact, LOG_BYTES_MAX, Needs, PAGE_BYTES, Rows, Standing};
 
 use crate::model::{Cluster, Disk, TAKEOVER_MS, id};
 
@@ -40,6 +40,41 @@ fn the_messages_of_a_dropped_branch_come_again_as_done() {
     assert_eq!(cluster.check_end(), Ok(()));
     let count = |is_done| cluster.outputs.iter().filter(|it| it.is_done == is_done).count();
     assert_eq!([false, true].map(count), [6, 3]);
+}
+
+#[test]
+fn the_runner_knows_how_far_it_has_heard_another_keeper() {
+    let mut cluster = Cluster::running(2, Needs::Half);
+    let runner = cluster.runners()[0];
+    let other = 1 - runner;
+    let ask = |cluster: &mut Cluster| {
+        cluster.nodes[runner].job.as_mut().unwrap().ask_keepers();
+        cluster.turn(runner);
+    };
+    let contact = |cluster: &Cluster| cluster.job(runner).contacts(cluster.now_ms)[&id(other)];
+    cluster.pass(1_000);
+    ask(&mut cluster);
+    cluster.settle();
+    assert_eq!(contact(&cluster), Contact::Linked { unheard_ms: 0 });
+
+    cluster.now_ms += 3_000;
+    cluster.publish(other);
+    cluster.turn(other);
+    ask(&mut cluster);
+    assert_eq!(contact(&cluster), Contact::Linked { unheard_ms: 3_000 }, "no answer has come");
+    cluster.settle();
+    assert_eq!(contact(&cluster), Contact::Linked { unheard_ms: 0 });
+    assert_eq!(cluster.outputs.len(), 1, "the answer to the earlier pull is dropped");
+
+    cluster.cut(other);
+    cluster.settle();
+    cluster.now_ms += 2_000;
+    assert_eq!(contact(&cluster), Contact::Away { for_ms: 2_000 });
+    cluster.heal();
+    cluster.nodes[other].is_draining = true;
+    cluster.settle();
+    cluster.kill(other);
+    assert_eq!(contact(&cluster), Contact::Stopped);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use outpost_rule_sql::Sources;
 
-/// Time that a window of several nodes waits for one that is away, if `rules.backlog_wait_s` is not less. The backlog of that
+/// Time that a window of several nodes, or of a shared rule, waits for a member that is away, if `rules.backlog_wait_s` is not less. The backlog of that
 /// node then gives second results (`outpost_rules_windows_incomplete_total`). Higher: one lost site delays the results of all.
 pub const SHARED_WINDOW_WAIT_MS_MAX: u64 = 60_000;
 
@@ -69,7 +69,7 @@ impl Waits<'_> {
         listed.copied().or_else(|| (self.unlisted)(node))
     }
 
-    fn shared_away_ms(&self, node: u64) -> u64 {
+    pub fn shared_away_ms(&self, node: u64) -> u64 {
         SHARED_WINDOW_WAIT_MS_MAX.min((self.away_ms)(node))
     }
 }

@@ -22,6 +22,7 @@ const SITE_LIST_WAIT_MS: u64 = 5_000;
 const JITTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Cluster {
     pub view: Option<NodesView>,
     /// The roles of the linked members of release 0.3 in their rules with `--once`.
@@ -51,6 +52,8 @@ pub(crate) struct Cluster {
     pub is_needed: bool,
     /// This node stops, and hands its shared rules over.
     pub is_stopping: bool,
+    /// This node leaves the cluster for good, and has no clients any more.
+    pub is_leaving: bool,
 }
 
 /// The node that has accepted the message of an entry.

@@ -1,9 +1,9 @@
-//! The links and the frames of the shared rules.
+//! The links and the frames of the shared rules, and the stop or the leave of this node.
 
 use outpost_model::NodeId;
 
 use crate::engine::{feed_of, wake};
-use crate::rule::share::rule_of_job;
+use crate::rule::share::{Share, rule_of_job};
 use crate::{Engine, Frame, Owner};
 
 /// The name of the frames of [`SiteLinks`](crate::site_links::SiteLinks). It is that of no job.
@@ -71,6 +71,25 @@ impl Engine {
     /// Whether the node may stop without a pause or a repeat in a shared rule.
     pub fn is_at_rest(&self) -> bool {
         self.rules.values().filter_map(|rule| rule.share.as_ref()).all(|share| share.is_at_rest)
+    }
+
+    /// While this node leaves the cluster, the windows that no other member keeps close as partial. Returns the number of rules
+    /// that have not done so yet.
+    pub fn set_leaving(&mut self, is_leaving: bool) -> u64 {
+        self.cluster.is_leaving = is_leaving;
+        let mut open = 0;
+        for rule in self.rules.values_mut() {
+            rule.has_ended_windows &= is_leaving;
+            let program = rule.runnable(&self.settings, &self.catalog);
+            let is_kept =
+                rule.share.as_mut().and_then(Share::job).is_some_and(|it| !it.is_sole_keeper());
+            let has_window = program.is_ok_and(|program| program.plan.has_window());
+            if is_leaving && has_window && !is_kept && !rule.has_ended_windows {
+                open += 1;
+                wake(&mut self.wakes, rule, Some(0));
+            }
+        }
+        open
     }
 
     /// The frames from before a freeze are stale, and so are the roles.

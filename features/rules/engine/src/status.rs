@@ -18,11 +18,12 @@ use crate::{Engine, Program, Sample, Surroundings};
 
 const VERDICTS: [&str; 6] = ["fired", "filtered", "collected", "not_json", "empty", "failed"];
 
-const INCIDENTS: [&str; 17] = [
+const INCIDENTS: [&str; 19] = [
     "commands_withheld",
     "forwarded",
     "spoiled",
     "takeovers",
+    "forks",
     "replayed",
     "doubles",
     "copies",
@@ -33,6 +34,7 @@ const INCIDENTS: [&str; 17] = [
     "aside_dropped",
     "state_refused",
     "state_damaged",
+    "messages_damaged",
     "starts_incomplete",
     "windows_incomplete",
     "windows_partial",

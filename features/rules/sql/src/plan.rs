@@ -252,7 +252,7 @@ impl Plan {
         }
     }
 
-    /// The rule has got new SQL. From now on, [`Self::close_window`] closes each open window as partial, at any time.
+    /// The state is about to be dropped. Until no window is open, [`Self::close_window`] closes each one as partial, at any time.
     pub fn begin_ending(&self, state: &mut State, at_ms: u64) {
         if let Some(program) = &self.program {
             program.begin_ending(state, at_ms);

@@ -169,7 +169,11 @@ impl Feature for EntityFeature {
             self.shared.wake_all();
             let slots = self.shared.all_slots();
             let rest = join_all(slots.iter().map(|slot| slot.until_at_rest()));
-            _ = tokio::time::timeout(STOP_WAIT, rest).await;
+            if tokio::time::timeout(STOP_WAIT, rest).await.is_err() {
+                tracing::warn!(
+                    "the entities have not moved within {STOP_WAIT:?}, so they may pause or repeat their last outputs"
+                );
+            }
             self.tasks.stop().await;
         })
     }

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use actix_web::web::{Data, ServiceConfig};
-use outpost_actors::shard::FeedView;
+use outpost_actors::shard::{FeedView, Wait};
 use outpost_actors::tree::ChildSpec;
 use outpost_api::features::sites::SiteItem;
 use outpost_devices::{Removal, Scope};
@@ -39,6 +39,7 @@ use outpost_store::disk::DiskStore;
 use outpost_wasm::Catalog;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
+use tracing::warn;
 
 use crate::auth::devices::Devices;
 use crate::cluster::jobs::{self, JobLinks};
@@ -178,7 +179,27 @@ impl Feature for RuleFeature {
                 tokio::time::sleep(OPEN_LOOK_EVERY).await;
             }
         };
-        Box::pin(async { _ = tokio::time::timeout(STOP_WAIT, rest).await })
+        Box::pin(async {
+            if tokio::time::timeout(STOP_WAIT, rest).await.is_err() {
+                warn!(
+                    "the shared rules have not moved within {STOP_WAIT:?}, so they may pause or repeat their last results"
+                );
+            }
+        })
+    }
+
+    fn follow_leave(&self, is_leaving: bool) -> BoxFuture<'_, Option<Wait>> {
+        Box::pin(async move {
+            let change = move |running: &mut Running| {
+                (running.engine.set_leaving(is_leaving), running.engine.has_rules())
+            };
+            let (open, has_rules) = self.briefly(change).await;
+            self.0.signal.notify_one();
+            // The last results must be in the outboxes before the leave goes on.
+            let is_done = open == 0 && (!is_leaving || !has_rules || self.has_stored_all().await);
+            let rest = "with open windows that no other member keeps";
+            Wait::counted("windows", open.max(1), "rule", rest).filter(|_| !is_done)
+        })
     }
 
     fn routes(&self, api: &mut ServiceConfig) {
@@ -241,6 +262,12 @@ impl RuleFeature {
         let changed = changed.await;
         self.0.signal.notify_one();
         is_settled.await.map(|()| changed).map_err(|_| Unavailable)
+    }
+
+    /// Whether the results of all earlier rounds are durable. A stalled disk holds the caller up for a second.
+    async fn has_stored_all(&self) -> bool {
+        let settled = tokio::time::timeout(Duration::from_secs(1), self.settle(|_| ()));
+        matches!(settled.await, Ok(Ok(())))
     }
 
     /// Waits until the engine has read its rules, after a start. That needs no write.

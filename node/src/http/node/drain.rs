@@ -26,7 +26,7 @@ const STEP: Duration = Duration::from_millis(100);
 const LEFT_BEHIND: [(&str, &str, &str, &str); 5] = [
     ("/entities/local_keys", "entities", "key", "of entities that this node has for itself"),
     ("/rules/aside", "rules", "message", "that rules have failed on"),
-    ("/rules/state_bytes", "rules", "byte", "of the state of rules, such as open windows"),
+    ("/rules/state_bytes", "rules", "byte", "of the state of rules, such as series"),
     ("/firmware/stored_bytes", "firmware", "byte", "of firmware, which other nodes may lack"),
     ("/history/bytes", "history", "byte", "of history, which no other node has"),
 ];
@@ -228,9 +228,13 @@ impl NodeBackend {
     async fn follow_leave(&self) -> bool {
         let Ok((phase, heir)) = self.read_drain().await else { return false };
         match phase {
-            DrainPhase::Serving | DrainPhase::Draining => self.shadows.leave(None).await.is_some(),
+            DrainPhase::Serving | DrainPhase::Draining => {
+                self.waits_of_features(false).await;
+                self.shadows.leave(None).await.is_some()
+            }
             DrainPhase::Moving | DrainPhase::Closing | DrainPhase::Parting => {
-                let waits = self.hand_over(heir).await;
+                let mut waits = self.hand_over(heir).await;
+                waits.extend(self.waits_of_features(true).await);
                 let _ = self.data_thread.with(|shard, now| shard.hold_leave(waits, now)).await;
                 false
             }
@@ -242,6 +246,14 @@ impl NodeBackend {
                 is_durable
             }
         }
+    }
+
+    async fn waits_of_features(&self, is_leaving: bool) -> Vec<Wait> {
+        let mut waits = Vec::new();
+        for feature in &*self.features {
+            waits.extend(feature.follow_leave(is_leaving).await);
+        }
+        waits
     }
 
     /// Hands the shadow homes to the heir. Returns the data of hub and registry that only this node has.
@@ -304,7 +316,7 @@ mod tests {
         let texts: Vec<_> = left_behind(&figures).into_iter().map(|wait| wait.text).collect();
         let expected = [
             "2 dead letters of sink archive",
-            "80 bytes of the state of rules, such as open windows",
+            "80 bytes of the state of rules, such as series",
             "the audit log of this node",
         ];
         assert_eq!(texts, expected);

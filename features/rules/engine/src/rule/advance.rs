@@ -36,14 +36,25 @@ impl Turn<'_, '_> {
         (entry.stamp.is_none() || self.fire_ticks(time.date)) && self.close_windows(date_ms)
     }
 
-    /// Advances to the time of the round, after the last entry.
-    pub(super) fn advance_to_now(&mut self) -> bool {
+    /// Advances to the time of the round, after the last entry. `is_last`: the state is about to be lost, so all windows close.
+    pub(super) fn advance_to_now(&mut self, is_last: bool) -> bool {
         let time = self.round.time;
         if !self.follow_step(time) {
             return false;
         }
         self.rule.state.set_time(time);
-        self.fire_ticks(time.date) && self.close_windows(time.date.unix_ms())
+        let date_ms = time.date.unix_ms();
+        self.fire_ticks(time.date)
+            && self.close_windows(date_ms)
+            && (!is_last || self.end_windows(date_ms))
+    }
+
+    fn end_windows(&mut self, date_ms: u64) -> bool {
+        if !self.rule.has_ended_windows {
+            self.program.plan.begin_ending(&mut self.rule.state, date_ms);
+            self.rule.has_ended_windows = self.close_windows(date_ms);
+        }
+        self.rule.has_ended_windows
     }
 
     fn follow_step(&mut self, time: Time) -> bool {

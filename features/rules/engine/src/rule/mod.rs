@@ -39,6 +39,7 @@ const BATCH_ENTRIES: usize = 1_024;
 
 const LOG_EVERY_MS: u64 = 60_000;
 
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Rule {
     pub feed: Arc<str>,
     pub version: u64,
@@ -56,6 +57,8 @@ pub(crate) struct Rule {
     pub state: State,
     /// The windows lack the values that were held before the rule began to take messages.
     pub needs_held: bool,
+    /// This node leaves the cluster, and no message has come since the windows were closed for that.
+    pub has_ended_windows: bool,
     /// Rows of the state that wait for a program.
     unread: Option<StoredRows>,
     /// Earlier versions with open windows, oldest first.
@@ -121,6 +124,7 @@ impl Rule {
             state_id: 0,
             state: State::new(settings.state),
             needs_held: false,
+            has_ended_windows: false,
             unread: None,
             formers: Vec::new(),
             timers: Timers::default(),

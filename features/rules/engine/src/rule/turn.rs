@@ -9,6 +9,7 @@ use outpost_actors::held::Pace;
 use outpost_actors::rules::{ResultOrigin, content_type};
 use outpost_actors::shard::{FeedEntry, LocalPublish, is_of_each_node};
 use outpost_bridge::age;
+use outpost_keyed::Contact;
 use outpost_model::node_time::Stamp;
 use outpost_model::{Date, NodeId, Now, QoS, Time};
 use outpost_peripherals::plant::Demand;
@@ -93,8 +94,9 @@ pub(super) struct Turn<'t, 'a> {
 /// The additions for the runner of a shared rule.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SharedTurn<'t> {
-    /// Of the other members that share the rule.
+    /// Of the other members that share the rule, except the keepers that are linked or stopped.
     pub links: &'t BTreeMap<u64, Link>,
+    pub keepers: &'t BTreeMap<NodeId, Contact>,
     /// A member may still have messages from before this run, so no time passes.
     pub is_catching_up: bool,
 }
@@ -120,9 +122,10 @@ impl Rule {
         self.congestion = None;
         self.obstacle = None;
         self.begin_timers(program, round);
+        let is_last = round.cluster.is_leaving && !is_live;
         let mut turn = Turn::new(self, program, round, is_live);
         let taken = entries.iter().take_while(|entry| turn.take(entry, None)).count();
-        let is_done = taken == entries.len() && is_all && turn.advance_to_now();
+        let is_done = taken == entries.len() && is_all && turn.advance_to_now(is_last);
         turn.watch_inputs();
         if let Some(present) = held.filter(|_| is_done) {
             self.begin_holds(program, &present, round);
@@ -266,6 +269,7 @@ impl<'t, 'a> Turn<'t, 'a> {
             return false;
         }
         self.rule.strikes.handle_entry(entry.seq);
+        self.rule.has_ended_windows = false;
         // An earlier version of the rule may have had other filters.
         let topic = self.program.topic_for(&entry.message.topic);
         let is_end = held::is_end(&self.program.plan, &entry.message.topic, &entry.message.payload);

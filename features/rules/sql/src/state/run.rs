@@ -106,7 +106,9 @@ impl Program {
     ) -> Option<Closed> {
         self.follow_removals(state, host);
         if state.ending.is_some() {
-            return self.close_partial(plan, state, host, results);
+            let closed = self.close_partial(plan, state, host, results);
+            state.ending.take_if(|_| closed.is_none());
+            return closed;
         }
         let Some(grouping) = &self.grouping else {
             loop {

@@ -75,11 +75,15 @@ pub(super) fn seal(entry: &FeedEntry, is_skipped: bool, time: Time) -> Accepted 
     Accepted { seq: entry.seq, age_ms, body: if is_skipped { Vec::new() } else { body() } }
 }
 
-/// `None`: the entry has no body, or a damaged one.
-pub(super) fn open(waiting: Waiting<'_>, clocks: Clocks) -> Option<FeedEntry> {
-    let letter: Letter<'_> = decode("an entry", &waiting.entry.body).ok()?;
-    let mut message = record::decode_message(letter.message).ok()?;
-    topic::check_name(&message.topic).ok()?;
+/// `None`: the entry is skipped. The error says how the entry is damaged.
+pub(super) fn open(waiting: Waiting<'_>, clocks: Clocks) -> Result<Option<FeedEntry>, String> {
+    if waiting.entry.body.is_empty() {
+        return Ok(None);
+    }
+    let letter: Letter<'_> =
+        decode("an entry", &waiting.entry.body).map_err(|why| why.to_string())?;
+    let mut message = record::decode_message(letter.message).map_err(|why| why.to_string())?;
+    topic::check_name(&message.topic).map_err(|why| why.to_string())?;
     // The job's own measure lacks the time on the line.
     let age = match clocks.ahead_ms {
         Some(ms) => clocks.stamp - Stamp::from_ms(letter.arrived.ms().saturating_sub_signed(ms)),
@@ -91,7 +95,7 @@ pub(super) fn open(waiting: Waiting<'_>, clocks: Clocks) -> Option<FeedEntry> {
         (stamp - (letter.arrived - Stamp::from_ms(message.accepted_wall_ms))).ms();
     let is_equal = arrived_ms.abs_diff(letter.arrived_ms) <= EQUAL_MS;
     let waited_ms = letter.arrived_ms.saturating_sub(letter.wall_ms);
-    Some(FeedEntry {
+    Ok(Some(FeedEntry {
         seq: 0,
         wall_ms: if is_equal { letter.wall_ms } else { arrived_ms.saturating_sub(waited_ms) },
         is_time_uncertain: letter.is_time_uncertain || !is_equal && clocks.job.date.is_uncertain(),
@@ -105,5 +109,25 @@ pub(super) fn open(waiting: Waiting<'_>, clocks: Clocks) -> Option<FeedEntry> {
         user: letter.user.map(Into::into),
         remote: letter.remote,
         lineage: Bytes::copy_from_slice(letter.lineage),
-    })
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use outpost_keyed::Entry;
+
+    use super::*;
+
+    #[test]
+    fn a_damaged_entry_differs_from_a_skipped_one() {
+        let open_body = |body: &[u8]| {
+            let bytes = encode(&(1, 1, 0, false, <&ByteSlice>::from(body)));
+            let entry: Entry = decode("an entry", &bytes).unwrap();
+            let job = Time::undisturbed(1_000);
+            let waiting = Waiting { source: NodeId(1), accepted_ms: 0, entry: &entry };
+            open(waiting, Clocks { job, stamp: job.stamp, ahead_ms: None }).map(|it| it.is_some())
+        };
+        assert_eq!(open_body(b""), Ok(false));
+        assert!(open_body(b"\xff\x00").is_err());
+    }
 }

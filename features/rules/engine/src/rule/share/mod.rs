@@ -90,6 +90,8 @@ struct Status {
     loss: Option<(u64, u64, u64)>,
     /// The monotonic time at which this node's run has lost against another one.
     forked_ms: Option<u64>,
+    /// The entries that this node could not read as the runner, and the monotonic time of the last one.
+    damage: Option<(u64, u64)>,
 }
 
 /// The name of a job is its prefix, the name of its rule, a colon and a number.

@@ -51,6 +51,16 @@ impl Share {
             let cause = "the rule has run on both sides of a cut, or on two members that were never up together, so a tick, an alarm or the result of a window may have come twice";
             past(Level::Warning, "runners", cause.to_owned(), "check the results of that time; with three members in the pool, a lone one pauses")
         });
+        let damage = status.damage.filter(|(_, ms)| now_ms.saturating_sub(*ms) < LISTED_MS);
+        let damage = damage.map(|(count, _)| {
+            let cause = format!("has skipped {} with damaged bytes", counted(count, "message"));
+            past(
+                Level::Error,
+                "runner",
+                cause,
+                "check the results of that time, and the disks of the members",
+            )
+        });
         let silent = status.silent.iter().filter(|(_, since_ms)| now_ms >= *since_ms + SILENT_MS);
         let silent = silent.map(|(member, _)| {
             let name = cluster.name(member.0);
@@ -59,11 +69,18 @@ impl Share {
             let remedy = format!("upgrade {name}, or look at its disk");
             problem(Level::Warning, "rules", format!("rule {rule} at {name}"), cause, remedy)
         });
-        loss.into_iter().chain(fork).chain(silent).collect()
+        loss.into_iter().chain(damage).chain(fork).chain(silent).collect()
     }
 }
 
 impl Rule {
+    pub(super) fn note_damage(&mut self, share: &mut Share, why: &str, now_ms: u64) {
+        let earlier = share.status.damage.map_or(0, |(count, _)| count);
+        share.status.damage = Some((earlier + 1, now_ms));
+        self.counts.add("messages_damaged", 1);
+        self.report(&format!("a damaged message is skipped: {why}"), now_ms);
+    }
+
     /// `before` is the standing at the start of the turn.
     pub(super) fn note_standing(
         &mut self,
@@ -94,6 +111,7 @@ impl Rule {
             let is_told =
                 status.forked_ms.replace(now_ms).is_some_and(|ms| now_ms < ms + SILENT_MS);
             if !is_told {
+                self.counts.add("forks", 1);
                 warn!(
                     "rule {} has run on two members apart; the other one's state stays",
                     self.name()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use outpost_actors::shard::FeedEntry;
-use outpost_keyed::{Job, Origins, Rows as _, Unreadable, decode, encode};
+use outpost_keyed::{Contact, Job, Origins, Rows as _, Unreadable, decode, encode};
 use outpost_model::node_time::{Observed, Stamp};
 use outpost_model::{NodeId, Time};
 
@@ -108,7 +108,7 @@ impl Rule {
     fn evaluate(
         &mut self,
         program: &Program,
-        (share, job): (&Share, &mut Job),
+        (share, job): (&mut Share, &mut Job),
         held: Option<Present>,
         stamp: Stamp,
         round: &mut Round<'_>,
@@ -118,11 +118,15 @@ impl Rule {
         job.sources_with_backlog()
             .for_each(|it| self.progress.handle_backlog(it.0, round.now.wall_ms));
         let link = |id: &NodeId| Some((id.0, *cluster.links.get(&id.0)?));
-        let links = &share.circle.members.iter().filter_map(link).collect();
+        let keepers = job.contacts(round.now.mono_ms);
+        let is_unheard =
+            |id: &&NodeId| keepers.get(id).is_none_or(|it| matches!(it, Contact::Away { .. }));
+        let links = &share.circle.members.iter().filter(is_unheard).filter_map(link).collect();
         let is_catching_up = job.is_catching_up();
         let mut seen = Seen { home: self.home.clone(), rows: BTreeMap::new() };
         let mut turn = Turn::new(self, program, round, false);
-        turn.shared = Some(SharedTurn { links, is_catching_up });
+        let shared = SharedTurn { links, keepers: &keepers, is_catching_up };
+        turn.shared = Some(shared);
         while let Some(waiting) = job.peek_entry() {
             let hub = waiting.source;
             let ahead_ms = if hub == me {
@@ -130,7 +134,9 @@ impl Rule {
             } else {
                 cluster.peer(hub).and_then(|it| it.stamps_ahead_ms)
             };
-            if let Some(entry) = letter::open(waiting, Clocks { job: time, stamp, ahead_ms }) {
+            let opened = letter::open(waiting, Clocks { job: time, stamp, ahead_ms });
+            let note_damage = |why: String| turn.rule.note_damage(share, &why, time.mono_ms);
+            if let Ok(Some(entry)) = opened.map_err(note_damage) {
                 let seq = entry.message.origin().seq;
                 let origins = seen.origins_of(&entry)?;
                 if origins.as_ref().is_some_and(|it| it.is_double(hub.0, seq)) {
@@ -144,8 +150,14 @@ impl Rule {
             job.take_entry();
         }
         let has_entry = job.peek_entry().is_some();
-        let is_done = !has_entry && !is_catching_up && turn.advance_to_now();
+        let keepers = &job.contacts(time.mono_ms);
+        turn.shared = Some(SharedTurn { keepers, ..shared });
+        let is_last = cluster.is_leaving && job.is_sole_keeper();
+        let is_done = !has_entry && !is_catching_up && turn.advance_to_now(is_last);
         seen.save(round.commit);
+        if self.state.next_deadline_ms().is_some_and(|ms| ms <= round.now.wall_ms) {
+            job.ask_keepers();
+        }
         if let Some(present) = held.filter(|_| is_done) {
             self.begin_holds(program, &present, round);
         }
