@@ -127,7 +127,12 @@ impl Forget {
                 eprintln!("at its last count, no message waited on its disk");
             }
             Some(lost) => {
-                output::print(&format!("LOST with its disk, by its last count: {lost}\n"))?
+                output::print(&format!("LOST with its disk, by its last count: {lost}\n"))?;
+                if lost.feeds > 0 {
+                    eprintln!(
+                        "a shared rule or an entity may have counted some of these already, because a handled message waits until each keeper has its effect; look at the results before you send any again"
+                    );
+                }
             }
         }
         Ok(())
