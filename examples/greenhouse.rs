@@ -7,6 +7,9 @@ use std::time::Duration;
 use outpost::{BoxError, Entity, Kind, Node, Reject, Step};
 use serde::{Deserialize, Serialize};
 
+#[global_allocator]
+static ALLOCATOR: outpost::Allocator = outpost::Allocator;
+
 const METER: Kind<Meter> = Kind::keyed("meter", "+/{key}/litres");
 const SCHEDULER: Kind<Scheduler> = Kind::singleton("scheduler", "schedule/seconds");
 const PUMP: Kind<Pump> = Kind::singleton("pump", "cmd/site-7/irrigate");

@@ -53,6 +53,14 @@ pub use actor::{
 pub use client::{Client, SUBSCRIPTION_MESSAGES_MAX, Subscription};
 pub use entity::{AskError, Entity, Kind, Needs, Place, Step, TestKit};
 pub use message::{FromMessage, Message};
+/// The allocator of the program `outpost`. With glibc's, a busy node keeps much of the memory that it has freed.
+///
+/// ```
+/// #[global_allocator]
+/// static ALLOCATOR: outpost::Allocator = outpost::Allocator;
+/// # fn main() {}
+/// ```
+pub use mimalloc::MiMalloc as Allocator;
 pub use node::{Builder, Node};
 /// The JSON library of this crate's interface, for `serde_json::json!` and `serde_json::Value`.
 pub use serde_json;
