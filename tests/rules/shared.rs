@@ -125,33 +125,35 @@ async fn each_message_of_a_cut_is_in_one_window_whether_that_was_closed_or_open(
 }
 
 #[e2e]
-async fn no_side_of_a_short_cut_closes_a_window() {
+async fn a_short_cut_changes_no_window_also_of_a_drained_member() {
     let site = Site::new();
     let nodes = Box::pin(pair(&site)).await;
     let mut results = subscriber(&nodes[0], &nodes[1]).await;
-    let sql = "SELECT sum(v) AS total FROM 'plant/+' WHERE v > 0 GROUP BY topic(2), TUMBLINGWINDOW(ms, 200)";
+    let sql = "SELECT sum(v) AS total FROM 'plant/+' WHERE v > 0 GROUP BY COUNTWINDOW(3)";
     add(nodes[0].http(), "sum", sql, "out").await;
-    // Its window ends later than any of the first rule.
-    let clock = "SELECT count(*) FROM 'plant/+' WHERE v > 0 GROUP BY SESSIONWINDOW(ss, 60, 3)";
+    let clock = "SELECT count(*) FROM 'plant/+' WHERE v > 0 GROUP BY SESSIONWINDOW(ss, 60, 1)";
     add_to_each_node(&nodes, "clock", clock, "elsewhere").await;
-    cut(&nodes, &["sum"]).await;
     send(nodes[0].mqtt(), "plant/a", 1).await;
-    send(nodes[1].mqtt(), "plant/b", 2).await;
-    for node in &nodes {
-        reaches(node.http(), "clock", "/counts/fired", 1).await;
-        let counts = &status(node.http(), "sum").await["counts"];
-        assert_eq!([&counts["collected"], &counts["fired"]], [1, 0]);
+    reaches(nodes[0].http(), "clock", "/counts/fired", 1).await;
+    runner_with_keeper(&nodes, "sum").await;
+    outpost(nodes[1].http(), &["drain", "--yes", "--grace", "0s"]).await;
+    reaches(nodes[1].http(), "sum", "/runner", "a").await;
+    nodes[0].set_cut(true);
+    reaches(nodes[1].http(), "sum", "/state", "running").await;
+    outpost(nodes[1].http(), &["drain", "--stop"]).await;
+    // Either side could complete the first window. The end of a session keeps the messages of the two sides apart in time.
+    for (side, values, sessions) in [(1, [2, 4], 1), (0, [8, 16], 2), (1, [32, 64], 2)] {
+        for v in values {
+            send(nodes[side].mqtt(), "plant/a", v).await;
+        }
+        reaches(nodes[side].http(), "clock", "/counts/fired", sessions).await;
     }
+    let why = outpost(nodes[0].http(), &["rule", "why", "sum"]).await;
+    assert!(why.stdout.contains("windows wait for b"), "{}", why.stdout);
     nodes[0].set_cut(false);
-    let winner = &nodes[runner_among(&nodes, "sum").await];
-    reaches(winner.http(), "sum", "/counts/fired", 2).await;
-    send(winner.mqtt(), "plant/c", 4).await;
-    let mut totals = Vec::new();
-    for _ in 0..3 {
-        totals.push(next_json(&mut results).await["total"].as_u64().unwrap());
+    for total in [1 + 2 + 4, 8 + 16 + 32] {
+        assert_eq!(next_json(&mut results).await, json!({ "total": total }));
     }
-    totals.sort_unstable();
-    assert_eq!(totals, [1, 2, 4]);
 }
 
 #[e2e]
@@ -413,6 +415,7 @@ async fn processes(site: &Site) -> Vec<Process> {
         let seeds: Vec<_> = nodes.iter().collect();
         let change = |config: &mut Config| {
             *config = in_pool(config.clone());
+            config.rules.backlog_wait_s = 2;
             cluster(config).keep_alive_s = Some(1);
         };
         nodes.push(site.start_process_with(name, &seeds, change).await);

@@ -98,6 +98,8 @@ pub(crate) struct Stand {
     pub lacks: u64,
     #[n(6)]
     pub is_preferred: bool,
+    #[n(7)]
+    pub is_stopping: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -32,6 +32,8 @@ pub struct View {
     /// This node decides alone, whichever keepers its copy lists.
     pub is_alone: bool,
     pub is_draining: bool,
+    /// The drain is that of an orderly stop.
+    pub is_stopping: bool,
     /// This node has a state of its own, with which the job can begin.
     pub is_preferred: bool,
     /// The nodes that may have the code, also the absent ones.

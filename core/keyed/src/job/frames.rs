@@ -11,6 +11,7 @@ use crate::standing::{Peer, View};
 impl Job {
     /// Call it also for a link that replaces another one, because frames may be lost.
     pub fn handle_link(&mut self, peer: NodeId, is_up: bool) {
+        self.note_link_end(peer);
         self.forget(peer);
         self.peers.remove(&peer);
         self.links.remove(&peer);
@@ -89,7 +90,7 @@ impl Job {
             self.links.insert(id, None);
         }
         self.following.take_if(|it| it.runner == id && it.session.is_none());
-        self.absences.handle_stand(id, peer.stand.is_draining);
+        self.absences.handle_stand(id, peer.stand.is_stopping);
         self.peers.insert(id, peer);
     }
 

@@ -68,6 +68,7 @@ impl Job {
             term: if is_following { 0 } else { self.replica.position().term },
             lacks: if self.runner.is_some() { 0 } else { lacks },
             is_preferred: view.is_preferred,
+            is_stopping: view.is_stopping,
         });
     }
 

@@ -14,9 +14,6 @@ use crate::marks::Marks;
 /// After the start of a run, the time for the sources to send their backlogs.
 const CATCH_UP_MS: u64 = 5_000;
 
-/// The least time between two pulls that ask a silent source for an answer.
-const ASK_EVERY_MS: u64 = 500;
-
 /// The next entry for the runner's work.
 #[derive(Debug, Clone, Copy)]
 pub struct Waiting<'a> {
@@ -118,10 +115,14 @@ impl Runner {
         self.inboxes.get(&source).map_or(0, of_inbox)
     }
 
-    /// Replaces a pull that waits for the next entry by one that needs an answer.
-    pub fn ask_again(&mut self, source: NodeId, time_ms: u64) {
+    pub fn has_entries_of(&self, source: NodeId) -> bool {
+        self.inboxes.get(&source).is_some_and(|it| it.has_more || !it.entries.is_empty())
+    }
+
+    /// Replaces a pull that waits for the next entry by one that needs an answer, unless it is later than this time of the job.
+    pub fn ask_again(&mut self, source: NodeId, asked_by_ms: u64) {
         let Some(inbox) = self.inboxes.get_mut(&source) else { return };
-        let is_due = |it: &mut Question| !it.needs_answer && time_ms >= it.asked_ms + ASK_EVERY_MS;
+        let is_due = |it: &mut Question| !it.needs_answer && it.asked_ms <= asked_by_ms;
         inbox.is_pressed |= inbox.question.take_if(is_due).is_some();
     }
 

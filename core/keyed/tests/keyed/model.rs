@@ -30,6 +30,7 @@ pub struct Node {
     pub is_retired: bool,
     pub side: u8,
     pub is_draining: bool,
+    pub is_stopping: bool,
     pub is_forgotten: bool,
     pub is_feed_short: bool,
     /// The node's stamps minus the model's time.
@@ -297,6 +298,7 @@ impl Cluster {
             needs: self.needs,
             is_stateless: false,
             is_draining: own.is_draining,
+            is_stopping: own.is_stopping,
             members: others(&|it| !it.is_forgotten),
             holders: others(&|it| it.keeps && !it.is_forgotten),
             retired: others(&|it| it.is_retired && !it.is_forgotten),

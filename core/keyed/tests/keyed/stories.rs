@@ -48,10 +48,11 @@ fn the_runner_knows_how_far_it_has_heard_another_keeper() {
     let runner = cluster.runners()[0];
     let other = 1 - runner;
     let ask = |cluster: &mut Cluster| {
-        cluster.nodes[runner].job.as_mut().unwrap().ask_keepers();
+        cluster.nodes[runner].job.as_mut().unwrap().ask_keepers(500);
         cluster.turn(runner);
     };
-    let contact = |cluster: &Cluster| cluster.job(runner).contacts(cluster.now_ms)[&id(other)];
+    let contact =
+        |cluster: &Cluster| cluster.job(runner).contacts(cluster.now_ms).next().unwrap().1;
     cluster.pass(1_000);
     ask(&mut cluster);
     cluster.settle();
@@ -72,6 +73,11 @@ fn the_runner_knows_how_far_it_has_heard_another_keeper() {
     assert_eq!(contact(&cluster), Contact::Away { for_ms: 2_000 });
     cluster.heal();
     cluster.nodes[other].is_draining = true;
+    cluster.settle();
+    let mut drained = cluster.clone();
+    drained.cut(other);
+    assert_eq!(contact(&drained), Contact::Away { for_ms: 0 }, "it may take over");
+    cluster.nodes[other].is_stopping = true;
     cluster.settle();
     cluster.kill(other);
     assert_eq!(contact(&cluster), Contact::Stopped);

@@ -69,7 +69,7 @@ impl Waits<'_> {
         listed.copied().or_else(|| (self.unlisted)(node))
     }
 
-    pub fn shared_away_ms(&self, node: u64) -> u64 {
+    fn shared_away_ms(&self, node: u64) -> u64 {
         SHARED_WINDOW_WAIT_MS_MAX.min((self.away_ms)(node))
     }
 }

@@ -31,6 +31,8 @@ impl Engine {
     /// `stamp_ms` is the time of its arrival. A frame for an unknown job is dropped, because a job that opens later greets its peers.
     pub fn handle_frame(&mut self, Frame { peer, name, bytes }: Frame, stamp_ms: u64) {
         if *name == *SITE_LISTS {
+            // The sites of that hub no longer count as unlisted, so the next turn needs their links.
+            self.cluster.sites_due_ms = 0;
             return self.cluster.site_links.handle_frame(peer, &bytes);
         }
         let Some(rule) = self.rules.get_mut(&*feed_of(rule_of_job(&name))) else { return };

@@ -187,7 +187,7 @@ impl Engine {
         let condition = self.condition(rule);
         let name = rule.name();
         Some(match condition {
-            Condition::Running => return None,
+            Condition::Running => return rule.share.as_ref()?.delay(),
             Condition::Disabled => {
                 format!("the rule is disabled; `outpost rule enable {name}` starts it")
             }

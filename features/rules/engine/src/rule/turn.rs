@@ -9,7 +9,6 @@ use outpost_actors::held::Pace;
 use outpost_actors::rules::{ResultOrigin, content_type};
 use outpost_actors::shard::{FeedEntry, LocalPublish, is_of_each_node};
 use outpost_bridge::age;
-use outpost_keyed::Contact;
 use outpost_model::node_time::Stamp;
 use outpost_model::{Date, NodeId, Now, QoS, Time};
 use outpost_peripherals::plant::Demand;
@@ -96,7 +95,8 @@ pub(super) struct Turn<'t, 'a> {
 pub(super) struct SharedTurn<'t> {
     /// Of the other members that share the rule, except the keepers that are linked or stopped.
     pub links: &'t BTreeMap<u64, Link>,
-    pub keepers: &'t BTreeMap<NodeId, Contact>,
+    /// The time by which all windows stay behind for the other keepers.
+    pub lag_ms: u64,
     /// A member may still have messages from before this run, so no time passes.
     pub is_catching_up: bool,
 }

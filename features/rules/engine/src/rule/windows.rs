@@ -1,7 +1,6 @@
 //! The windows of a rule in a turn: when they close, and what an operator learns when one closes without a node's messages.
 
 use outpost_actors::shard::FeedEntry;
-use outpost_keyed::Contact;
 use outpost_model::NodeId;
 use outpost_rule_sql::{Event, Sources};
 
@@ -70,9 +69,7 @@ impl Turn<'_, '_> {
             is_shared: is_starting || program.plan.has_one_group(),
             away_ms: &away_ms,
         };
-        let keepers = shared.iter().flat_map(|shared| shared.keepers);
-        let lag_ms =
-            keepers.map(|(id, it)| lag_ms(*it, waits.shared_away_ms(id.0))).max().unwrap_or(0);
+        let lag_ms = shared.map_or(0, |shared| shared.lag_ms);
         while !self.is_over() {
             let progress = &self.rule.progress;
             let reached_ms = |sources| {
@@ -108,15 +105,5 @@ impl Turn<'_, '_> {
         let cause =
             format!("a window has closed {when}; late messages give a second result for it");
         self.rule.report(&cause, self.round.now.mono_ms);
-    }
-}
-
-/// The time by which all windows stay behind for another keeper. Any device may have moved there, and in a cut that keeper may close
-/// the same windows.
-fn lag_ms(contact: Contact, wait_ms: u64) -> u64 {
-    match contact {
-        Contact::Linked { unheard_ms } => unheard_ms.min(wait_ms),
-        Contact::Away { for_ms } if for_ms < wait_ms => u64::MAX,
-        Contact::Away { .. } | Contact::Stopped => 0,
     }
 }

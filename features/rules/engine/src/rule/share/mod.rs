@@ -83,6 +83,8 @@ struct Status {
     runner: Option<String>,
     /// The reason why this node does not run the rule.
     halt: Option<Condition>,
+    /// The absent keeper for which the windows wait.
+    awaited: Option<String>,
     counts: outpost_keyed::Counts,
     /// The linked members that do not take part, each with the monotonic time since then.
     silent: BTreeMap<NodeId, u64>,

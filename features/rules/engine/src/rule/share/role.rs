@@ -38,6 +38,7 @@ impl Share {
             keeps: self.keeps,
             needs,
             is_draining: self.circle.is_draining,
+            is_stopping: round.cluster.is_stopping,
             is_preferred: self.own.as_ref().is_some_and(|own| own.state.figures().keys > 0),
             members: &self.circle.members - &self.circle.down,
             holders: self.awaited_holders(job, needs),

@@ -28,6 +28,12 @@ impl Share {
         self.status.runner.as_deref()
     }
 
+    /// The reason why a rule that runs here gives no results now.
+    pub fn delay(&self) -> Option<String> {
+        let name = self.status.awaited.as_ref()?;
+        Some(format!("the rule's windows wait for {name}, which is away, for up to a minute"))
+    }
+
     pub fn problems(&self, rule: &str, cluster: &Cluster, now_ms: u64) -> Vec<ListedProblem> {
         let status = &self.status;
         let past = |level, part: &str, cause: String, remedy: &str| ListedProblem {

@@ -11,15 +11,19 @@ use outpost_model::{NodeId, Time};
 use super::letter::{self, Clocks};
 use super::turn::copy_state;
 use super::{Run, Share};
+use crate::backlog::SHARED_WINDOW_WAIT_MS_MAX;
 use crate::held::Present;
 use crate::rows::{Home, ORIGINS};
 use crate::rule::timers::Timers;
 use crate::rule::turn::{RETRY_MS, SharedTurn, Turn};
 use crate::rule::{Round, Rule};
-use crate::{Commit, Program};
+use crate::{Commit, Program, Settings};
 
 /// A new runner makes up a tick that lies at most this time and `rules.takeover_s` back.
 const LATE_TICK_MS: u64 = 30_000;
+
+/// The least time between two questions to a silent keeper, while a window is due.
+const ASK_EVERY_MS: u64 = 500;
 
 /// The rows of [`Origins`] that a turn has read.
 struct Seen {
@@ -118,16 +122,28 @@ impl Rule {
         job.sources_with_backlog()
             .for_each(|it| self.progress.handle_backlog(it.0, round.now.wall_ms));
         let link = |id: &NodeId| Some((id.0, *cluster.links.get(&id.0)?));
-        let keepers = job.contacts(round.now.mono_ms);
+        let keepers: BTreeMap<_, _> = job.contacts(time.mono_ms).collect();
         let is_unheard =
             |id: &&NodeId| keepers.get(id).is_none_or(|it| matches!(it, Contact::Away { .. }));
         let links = &share.circle.members.iter().filter(is_unheard).filter_map(link).collect();
         let is_catching_up = job.is_catching_up();
+        let wait_ms = keeper_wait_ms(program, round.judge.settings);
+        let shared = |job: &Job| SharedTurn {
+            links,
+            is_catching_up,
+            lag_ms: job.lag_ms(wait_ms, time.mono_ms),
+        };
         let mut seen = Seen { home: self.home.clone(), rows: BTreeMap::new() };
         let mut turn = Turn::new(self, program, round, false);
-        let shared = SharedTurn { links, keepers: &keepers, is_catching_up };
-        turn.shared = Some(shared);
+        let mut is_held = false;
         while let Some(waiting) = job.peek_entry() {
+            // A count, a slide and a session depend on the order of the messages.
+            let lag_ms = turn.shared.insert(shared(job)).lag_ms;
+            let age_ms = job.time_ms().saturating_sub(waiting.accepted_ms);
+            is_held = program.plan.has_window() && age_ms < lag_ms;
+            if is_held {
+                break;
+            }
             let hub = waiting.source;
             let ahead_ms = if hub == me {
                 Some(0)
@@ -150,14 +166,17 @@ impl Rule {
             job.take_entry();
         }
         let has_entry = job.peek_entry().is_some();
-        let keepers = &job.contacts(time.mono_ms);
-        turn.shared = Some(SharedTurn { keepers, ..shared });
+        turn.shared = Some(shared(job));
         let is_last = cluster.is_leaving && job.is_sole_keeper();
         let is_done = !has_entry && !is_catching_up && turn.advance_to_now(is_last);
         seen.save(round.commit);
-        if self.state.next_deadline_ms().is_some_and(|ms| ms <= round.now.wall_ms) {
-            job.ask_keepers();
+        let is_due = self.state.next_deadline_ms().is_some_and(|ms| ms <= round.now.wall_ms);
+        if is_held || is_due {
+            job.ask_keepers(if is_held { RETRY_MS } else { ASK_EVERY_MS });
         }
+        let is_awaited = |it: &Contact| matches!(it, Contact::Away { for_ms } if *for_ms < wait_ms);
+        let awaited = keepers.iter().find(|(_, it)| (is_held || is_due) && is_awaited(it));
+        share.status.awaited = awaited.map(|(id, _)| cluster.name(id.0).to_owned());
         if let Some(present) = held.filter(|_| is_done) {
             self.begin_holds(program, &present, round);
         }
@@ -165,10 +184,17 @@ impl Rule {
             return Ok(Some(round.now.mono_ms));
         }
         // The job may find at the end of this turn that the run has caught up.
-        let soon_ms = is_catching_up.then_some(round.now.mono_ms + RETRY_MS);
-        let next_ms = self.next_turn_ms(is_done, !has_entry && is_catching_up, round.now);
+        let soon_ms = (is_catching_up || is_held).then_some(round.now.mono_ms + RETRY_MS);
+        let next_ms =
+            self.next_turn_ms(is_done, is_held || !has_entry && is_catching_up, round.now);
         Ok(next_ms.into_iter().chain(soon_ms).min())
     }
+}
+
+/// With `--once`, a keeper that is away has a runner of its own after the takeover.
+fn keeper_wait_ms(program: &Program, settings: &Settings) -> u64 {
+    let own_ms = if program.definition().once { settings.takeover_ms } else { u64::MAX };
+    SHARED_WINDOW_WAIT_MS_MAX.min(settings.backlog_wait_ms).min(own_ms)
 }
 
 impl Seen {
