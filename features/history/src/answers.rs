@@ -11,10 +11,12 @@ use outpost_health::readings::{self, SINGLE, name_in};
 use outpost_model::topic::{DEVICE_MESSAGES, pattern_matches};
 
 use crate::held::Grid;
+use crate::hours::MINUTE_MS;
 use crate::plot::Plot;
 use crate::query::{Cursor, Part, Query, Question, Selection, whole_places};
 use crate::snapshot::{PAGE_BYTES, rank};
 use crate::values::is_shadow;
+use crate::when::utc;
 
 /// The outcome of a query at all nodes that were asked.
 pub struct Parts {
@@ -31,7 +33,7 @@ impl Parts {
             _ => (0, false),
         };
         let has_any = self.parts.iter().any(|(_, part)| !part.messages.is_empty());
-        let coverage = self.coverage((!has_any).then(|| self.why_empty()));
+        let coverage = self.coverage(if has_any { self.deleted() } else { Some(self.why_empty()) });
         let mut all = Vec::new();
         let mut ends = Vec::new();
         for (node, part) in &mut self.parts {
@@ -69,7 +71,7 @@ impl Parts {
         let limit = if let Question::Last { limit, .. } = self.query.question { limit } else { 0 };
         let has_any = self.parts.iter().any(|(_, part)| !part.last.is_empty());
         let HistoryCoverage { nodes, unanswered, note, .. } =
-            self.coverage((!has_any).then(|| self.why_empty()));
+            self.coverage(self.unsearched().or_else(|| (!has_any).then(|| self.why_empty())));
         let mut values = Vec::new();
         let mut ends = Vec::new();
         for (_, part) in &mut self.parts {
@@ -172,7 +174,7 @@ impl Parts {
             {
                 nodes.push(node.clone());
             }
-            gaps.extend(part.gaps.iter().map(|gap| HistoryGap {
+            gaps.extend(part.gaps.iter().chain(&part.more_gaps).map(|gap| HistoryGap {
                 since_ms: gap.since_ms,
                 until_ms: gap.until_ms,
                 node: node.clone(),
@@ -190,7 +192,34 @@ impl Parts {
         }
     }
 
+    /// Names the node that has deleted most of the span.
+    fn deleted(&self) -> Option<String> {
+        let (node, part) = self.parts.iter().max_by_key(|(_, part)| part.kept_since_ms)?;
+        let has_span = !matches!(self.query.question, Question::Last { .. });
+        (has_span && self.query.selection.since_ms + MINUTE_MS < part.kept_since_ms).then(|| {
+            let time = utc(part.kept_since_ms);
+            format!("node {node} may have deleted messages from before {time} (history.messages_days, history.bytes_max)")
+        })
+    }
+
+    fn unsearched(&self) -> Option<String> {
+        let (node, part) = self.parts.iter().max_by_key(|(_, part)| part.searched_since_ms)?;
+        let time = utc(part.searched_since_ms?);
+        Some(format!(
+            "node {node} leaves out the topics without a message since {time} (LAST_SEARCH_TOPICS_MAX)"
+        ))
+    }
+
     fn why_empty(&self) -> String {
+        let has_gaps = self.parts.iter().any(|(_, it)| it.gaps.len() + it.more_gaps.len() > 0);
+        match self.deleted() {
+            Some(deleted) => format!("{}; {deleted}", self.why_none("is kept")),
+            None => self.why_none(if has_gaps { "is kept" } else { "was recorded" }),
+        }
+    }
+
+    /// `is_there` says of a message what is known: that it "was recorded", or only that it "is kept".
+    fn why_none(&self, is_there: &str) -> String {
         let chosen = || self.parts.iter().flat_map(|(_, part)| &part.chosen);
         let topic = self.query.selection.topic.as_deref();
         let has_devices = chosen().any(|filter| filter == DEVICE_MESSAGES);
@@ -203,16 +232,18 @@ impl Parts {
         if !self.unanswered.is_empty() {
             format!("no message was found, and {} did not answer", self.unanswered.join(", "))
         } else if is_of_device && has_devices {
-            "no message of this device was recorded in this time; what stays at a site needs --site, a described device of a site that is away needs its topic, and a client without a device key or a watch needs its topics in history.topics".to_owned()
+            format!(
+                "no message of this device {is_there} in this time; what stays at a site needs --site, a described device of a site that is away needs its topic, and a client without a device key or a watch needs its topics in history.topics"
+            )
         } else if is_of_device {
             format!(
-                "no message of this device was recorded in this time; add {DEVICE_MESSAGES:?} or its topics to history.topics"
+                "no message of this device {is_there} in this time; add {DEVICE_MESSAGES:?} or its topics to history.topics"
             )
         } else if chosen().any(|filter| topic.is_none_or(|topic| is_chosen(filter, topic))) {
-            "no message was recorded in this time".to_owned()
+            format!("no message {is_there} in this time")
         } else if let Some(topic) = topic.filter(|it| has_devices && !it.starts_with('$')) {
             format!(
-                "no message of a device was recorded on {topic:?} in this time; for those of other clients, add it to history.topics"
+                "no message of a device {is_there} on {topic:?} in this time; for those of other clients, add it to history.topics"
             )
         } else if let Some(topic) =
             topic.filter(|it| EVENT_ROOTS.iter().any(|root| it.starts_with(root)))

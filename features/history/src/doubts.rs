@@ -5,8 +5,8 @@
 
 use std::io;
 
-use crate::bytes::MAGIC;
 use crate::files::{File, Folder};
+use crate::marks::Names;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Doubt {
@@ -18,15 +18,16 @@ struct Doubt {
 #[derive(Debug, Default)]
 pub(crate) struct Doubts {
     all: Vec<Doubt>,
-    /// The doubts that are on disk.
-    stored: Vec<Doubt>,
+    stored: Names,
 }
 
 impl Doubts {
     /// Adds the doubts among the names of a folder.
     pub fn restore<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
-        self.stored = names.filter_map(Doubt::of).collect();
-        self.all.extend(&self.stored);
+        for doubt in names.filter_map(Doubt::of) {
+            self.stored.0.insert(doubt.name());
+            self.all.push(doubt);
+        }
     }
 
     /// The time from which the retention of a file counts. `None`: it has not begun.
@@ -73,21 +74,8 @@ impl Doubts {
         self.all.retain(|doubt| doubt.covers(log) || is_used(doubt));
     }
 
-    /// Brings the folder up to date. A new doubt is there before the one that it replaces goes.
     pub fn store(&mut self, folder: &dyn Folder) -> io::Result<()> {
-        for doubt in &self.all {
-            if !self.stored.contains(doubt) {
-                folder.append(&doubt.name(), MAGIC)?;
-                self.stored.push(*doubt);
-            }
-        }
-        while let Some(place) = self.stored.iter().position(|doubt| !self.all.contains(doubt)) {
-            match folder.remove(&self.stored[place].name()) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => self.stored.swap_remove(place),
-            };
-        }
-        Ok(())
+        self.stored.store(self.all.iter().map(|doubt| doubt.name()).collect(), folder)
     }
 }
 

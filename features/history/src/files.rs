@@ -6,6 +6,7 @@ use std::sync::Arc;
 use outpost_model::Now;
 
 use crate::doubts::Doubts;
+use crate::marks::Marks;
 
 pub(crate) const DAY_MS: u64 = 86_400_000;
 
@@ -79,6 +80,7 @@ pub(crate) struct Files {
     /// Without the log that is being written.
     pub all: Vec<File>,
     pub doubts: Doubts,
+    pub marks: Marks,
     /// Files that were deleted because of `history.bytes_max`, and because of a full disk.
     pub removed_for_size: u64,
     pub removed_for_disk: u64,
@@ -219,6 +221,10 @@ impl Files {
         let index =
             self.all.iter().position(|file| is_meant(file) && (file.is_flood || flood <= calm))?;
         self.remove(&self.all[index]).ok()?;
-        Some(self.all.remove(index).disk_bytes())
+        let file = self.all.remove(index);
+        if file.kind == Kind::Messages {
+            self.marks.handle_deletion(file.last_ms());
+        }
+        Some(file.disk_bytes())
     }
 }

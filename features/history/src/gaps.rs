@@ -19,6 +19,10 @@ pub enum Cause {
     WriteFailed,
     /// A file cannot be read. The number of its messages is not known.
     Damaged,
+    /// The node has not stopped in order, so it may have lost the messages that were only in memory.
+    Crash,
+    /// The messages are deleted, and their hourly summaries lack some fields.
+    Unsummarized,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,12 +34,20 @@ pub struct Gap {
 }
 
 impl Cause {
-    /// In the order of their numbers in files.
-    pub const ALL: [Self; 5] =
-        [Self::Overload, Self::TooLarge, Self::DiskFull, Self::WriteFailed, Self::Damaged];
+    /// Those whose messages are counted, in the order of their numbers in files.
+    pub const COUNTED: [Self; 4] =
+        [Self::Overload, Self::TooLarge, Self::DiskFull, Self::WriteFailed];
 
     pub fn word(self) -> &'static str {
-        ["overload", "too_large", "disk_full", "write_failed", "damaged"][self as usize]
+        match self {
+            Self::Overload => "overload",
+            Self::TooLarge => "too_large",
+            Self::DiskFull => "disk_full",
+            Self::WriteFailed => "write_failed",
+            Self::Damaged => "damaged",
+            Self::Crash => "crash",
+            Self::Unsummarized => "unsummarized",
+        }
     }
 }
 
@@ -69,7 +81,7 @@ pub(crate) fn read(from: &mut Reader<'_>) -> Option<Vec<Gap>> {
     for _ in 0..from.count()? {
         let since_ms = from.number()?;
         let until_ms = from.number()?;
-        let cause = *Cause::ALL.get(from.count()?)?;
+        let cause = *Cause::COUNTED.get(from.count()?)?;
         add(&mut gaps, Gap { since_ms, until_ms, cause, messages: from.number()? });
     }
     Some(gaps)

@@ -1,9 +1,10 @@
 //! Hourly summaries. Each rewritten log appends one frame to a file of summaries, with a row for each topic and field.
-//! A held field also has a [run](crate::held), in a section of its own.
+//! A held field also has a [run](crate::held), in a section of its own. The last section names the topics that lack fields.
 
 use std::collections::BTreeMap;
 
 use crate::bytes::{self, Effort, Put as _, Reader};
+use crate::gaps::{Cause, Gap};
 use crate::held::{self, Mean, Run};
 use crate::sealed::Everything;
 use crate::source::{Entry, Source};
@@ -13,9 +14,13 @@ use crate::{layout, values};
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 pub(crate) const MINUTE_MS: u64 = 60_000;
 
-/// Fields of all topics that get a summary for one file of messages. Further ones have plots only while their messages are
-/// kept. Metric: `outpost_history_values_unsummarized_total`.
+/// Fields of one topic that get a summary for one file of messages. Further ones have plots while their messages are kept, and
+/// then a plot names the gap. Metric: `outpost_history_values_unsummarized_total`.
 pub const SUMMARY_FIELDS_MAX: usize = 20_000;
+
+/// Bytes of the summaries for one file of messages, before compression: about a million fields. Further topics are like those above
+/// `SUMMARY_FIELDS_MAX`.
+pub const SUMMARY_BYTES_MAX: usize = 16 << 20;
 
 /// In the byte of a row's format. The other bits are the decimals.
 const FLAG: u8 = 0x80;
@@ -35,109 +40,181 @@ pub(crate) enum Row {
 
 type Fields = BTreeMap<String, Summary>;
 
-/// The rows of one log. A topic counts for the last of its senders.
+/// The rows of one log. They are encoded topic by topic, so that many topics take little memory.
 #[derive(Default)]
-pub(crate) struct Rows<'a> {
-    topics: BTreeMap<(u64, &'a str), (&'a Source, Fields)>,
-    runs: Vec<(&'a Source, Vec<(String, Run)>)>,
+pub(crate) struct Rows {
+    by_hour: BTreeMap<u64, Columns>,
+    runs: Vec<u8>,
+    /// The hour and the source of each row that lacks fields.
+    lacking: Vec<u8>,
+    bytes: usize,
     pub left_out: u64,
 }
 
-impl<'a> Rows<'a> {
-    pub fn of(messages: &'a Everything) -> Self {
+/// The rows of one hour. `names` lacks the hour of its first row.
+#[derive(Default)]
+struct Columns {
+    names: Vec<u8>,
+    times: Vec<u8>,
+    lows: Vec<u8>,
+    spreads: Vec<u8>,
+}
+
+impl Rows {
+    pub fn of(messages: &Everything) -> Self {
         let mut rows = Self::default();
-        let mut count = 0;
-        let mut held = BTreeMap::new();
-        for (source, entries) in &messages.0 {
+        let tracks: Vec<_> = messages.0.iter().collect();
+        for of_topic in tracks.chunk_by(|(one, _), (other, _)| one.topic == other.topic) {
+            rows.add_topic(of_topic);
+        }
+        rows
+    }
+
+    /// A topic counts for the last of its senders.
+    fn add_topic(&mut self, tracks: &[(&Source, &Vec<Entry>)]) {
+        let mut by_hour: BTreeMap<u64, (&Source, Fields)> = BTreeMap::new();
+        let mut held = Vec::new();
+        let mut room = if self.bytes < SUMMARY_BYTES_MAX { SUMMARY_FIELDS_MAX } else { 0 };
+        for &(source, entries) in tracks {
             let mut may_hold = source.held_s.is_some() || values::is_shadow(&source.topic);
-            let hour = |entry: &Entry| entry.wall_ms() / HOUR_MS;
-            for entries in entries.chunk_by(|one, other| hour(one) == hour(other)) {
-                let key = (hour(&entries[0]), source.topic.as_str());
-                let (sender, fields) = rows.topics.entry(key).or_insert((source, BTreeMap::new()));
+            let hour_of = |entry: &Entry| entry.wall_ms() / HOUR_MS;
+            for entries in entries.chunk_by(|one, other| hour_of(one) == hour_of(other)) {
+                let hour = hour_of(&entries[0]);
+                let (sender, fields) = by_hour.entry(hour).or_insert((source, BTreeMap::new()));
                 *sender = source;
+                let left_out_before = self.left_out;
                 layout::summarize(&source.topic, entries, &mut |field, run| {
                     may_hold |= run.is_flag;
                     if let Some(summary) = fields.get_mut(field) {
                         summary.merge(run);
-                    } else if count < SUMMARY_FIELDS_MAX {
+                    } else if room > 0 {
                         fields.insert(field.to_owned(), *run);
-                        count += 1;
+                        room -= 1;
                     } else {
-                        rows.left_out += run.count;
+                        self.left_out += run.count;
                     }
                 });
+                if self.left_out > left_out_before {
+                    self.lacking.put(hour);
+                    source.write(&mut self.lacking);
+                }
             }
-            if may_hold {
-                let all: &mut Vec<_> = held.entry(&source.topic).or_default();
-                all.extend(entries.iter().map(|entry| (source, entry)));
-            }
+            held.extend(entries.iter().filter(|_| may_hold).map(|entry| (source, entry)));
         }
-        held.into_values().for_each(|messages| rows.add_runs(messages));
-        rows.topics.retain(|_, (_, fields)| !fields.is_empty());
-        rows
+        self.add_runs(held, &by_hour);
+        for (hour, (source, fields)) in by_hour.iter().filter(|(_, (_, it))| !it.is_empty()) {
+            let columns = self.by_hour.entry(*hour).or_default();
+            let bytes_before = columns.bytes();
+            columns.add(source, fields);
+            self.bytes += columns.bytes() - bytes_before;
+        }
     }
 
     /// Only a field with a summary gets its values. The end of a value may come in an hour without one.
-    fn add_runs(&mut self, messages: Vec<(&'a Source, &Entry)>) {
+    fn add_runs(
+        &mut self,
+        messages: Vec<(&Source, &Entry)>,
+        rows: &BTreeMap<u64, (&Source, Fields)>,
+    ) {
         let sources = messages.iter().map(|(source, _)| *source);
         let Some(source) = sources.max_by_key(|source| source.held_s) else { return };
-        let mut runs = Vec::new();
+        let (mut runs, mut count) = (Vec::new(), 0);
         let hour_of = |time_ms: u64| Some(time_ms / HOUR_MS);
         held::runs_of(messages, &hour_of, &|_| Vec::new(), &mut |field, run| {
-            let row = self.topics.get(&(run.first_ms / HOUR_MS, source.topic.as_str()));
+            let row = rows.get(&(run.first_ms / HOUR_MS));
             let has_summary = row.is_some_and(|(_, fields)| fields.contains_key(field));
-            if has_summary || run.last.is_none() && runs.len() < values::MESSAGE_FIELDS_MAX {
-                runs.push((field.to_owned(), run));
+            if has_summary || run.last.is_none() && count < values::MESSAGE_FIELDS_MAX {
+                write_run(field, &run, &mut runs);
+                count += 1;
             }
         });
-        self.runs.extend((!runs.is_empty()).then_some((source, runs)));
+        if count > 0 {
+            source.write(&mut self.runs);
+            self.runs.put(count as u64);
+            self.bytes += source.bytes() + runs.len();
+            self.runs.append(&mut runs);
+        }
     }
 
     /// `key` names the file of the messages. It is not deflated, so a reader can skip the frame. `None`: there are no rows.
     pub fn frame(&self, key: u64) -> Option<Vec<u8>> {
-        let [mut names, mut times, mut lows, mut spreads] = [const { Vec::new() }; 4];
+        let mut all = Columns::default();
         let mut last_hour = 0;
-        for ((hour, _), (source, fields)) in &self.topics {
-            names.put(hour - last_hour);
-            last_hour = *hour;
-            source.write(&mut names);
-            names.put(fields.len() as u64);
-            for (field, summary) in fields {
-                names.put_bytes(field.as_bytes());
-                times.extend(
-                    [summary.first_ms, summary.last_ms].map(|ms| (ms / MINUTE_MS % 60) as u8),
-                );
-                times.put(summary.count);
-                let Summary { min, mean, max, last, .. } = *summary;
-                let decimals = (0..=6).find(|decimals| {
-                    [min, max, last].into_iter().all(|value| has_decimals(value, *decimals))
-                });
-                names.push(decimals.unwrap_or(FLOATS) | if summary.is_flag { FLAG } else { 0 });
-                let Some(decimals) = decimals else {
-                    lows.extend([min, mean, max, last].into_iter().flat_map(f64::to_le_bytes));
-                    continue;
-                };
-                let scale = 10_f64.powi(decimals.into());
-                let low = (min * scale).round();
-                lows.put_signed(low as i64);
-                // The mean has one more decimal.
-                for above in [max * scale - low, last * scale - low, (mean * scale - low) * 10.0] {
-                    spreads.put(above.round() as u64);
-                }
-            }
+        for (hour, columns) in &self.by_hour {
+            all.names.put(hour - std::mem::replace(&mut last_hour, *hour));
+            all.names.extend(&columns.names);
+            all.times.extend(&columns.times);
+            all.lows.extend(&columns.lows);
+            all.spreads.extend(&columns.spreads);
         }
-        let mut runs = Vec::new();
-        for (source, all) in &self.runs {
-            source.write(&mut runs);
-            runs.put(all.len() as u64);
-            all.iter().for_each(|(field, run)| write_run(field, run, &mut runs));
-        }
-        (!names.is_empty() || !runs.is_empty()).then(|| {
-            let deflated =
-                bytes::deflate(&[&names, &times, &lows, &spreads, &runs], Effort::Thorough);
+        (self.bytes > 0).then(|| {
+            let Columns { names, times, lows, spreads } = &all;
+            let sections = [names, times, lows, spreads, &self.runs, &self.lacking];
+            let deflated = bytes::deflate(&sections.map(Vec::as_slice), Effort::Thorough);
             bytes::frame(&[&key.to_le_bytes()[..], &deflated].concat())
         })
     }
+}
+
+impl Columns {
+    fn add(&mut self, source: &Source, fields: &Fields) {
+        let Self { names, times, lows, spreads } = self;
+        if !names.is_empty() {
+            names.put(0); // the hours since the row before
+        }
+        source.write(names);
+        names.put(fields.len() as u64);
+        for (field, summary) in fields {
+            names.put_bytes(field.as_bytes());
+            times.extend([summary.first_ms, summary.last_ms].map(|ms| (ms / MINUTE_MS % 60) as u8));
+            times.put(summary.count);
+            let Summary { min, mean, max, last, .. } = *summary;
+            let decimals = (0..=6).find(|decimals| {
+                [min, max, last].into_iter().all(|value| has_decimals(value, *decimals))
+            });
+            names.push(decimals.unwrap_or(FLOATS) | if summary.is_flag { FLAG } else { 0 });
+            let Some(decimals) = decimals else {
+                lows.extend([min, mean, max, last].into_iter().flat_map(f64::to_le_bytes));
+                continue;
+            };
+            let scale = 10_f64.powi(decimals.into());
+            let low = (min * scale).round();
+            lows.put_signed(low as i64);
+            // The mean has one more decimal.
+            for above in [max * scale - low, last * scale - low, (mean * scale - low) * 10.0] {
+                spreads.put(above.round() as u64);
+            }
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.names.len() + self.times.len() + self.lows.len() + self.spreads.len()
+    }
+}
+
+/// The hours in which a frame lacks fields of a wanted topic. `first_ms` is the start of the frame's messages.
+pub(crate) fn unsummarized(
+    inflated: &[u8],
+    first_ms: u64,
+    wants: &mut dyn FnMut(&Source) -> bool,
+) -> Vec<Gap> {
+    let gap = |hour: u64| {
+        let since_ms = hour.saturating_mul(HOUR_MS);
+        let until_ms = since_ms.saturating_add(HOUR_MS - 1);
+        Gap { since_ms, until_ms, cause: Cause::Unsummarized, messages: 0 }
+    };
+    let Some([.., mut lacking]) = Reader(inflated).sections::<6>() else {
+        // Releases up to 0.3 have had that limit for all topics together, and have not named any.
+        let mut count = 0;
+        if inflated.len() > SUMMARY_FIELDS_MAX {
+            read_rows(inflated, &mut |_| true, &mut |_, _, row| {
+                count += usize::from(matches!(row, Row::Summary(_)));
+            });
+        }
+        return Vec::from_iter((count >= SUMMARY_FIELDS_MAX).then(|| gap(first_ms / HOUR_MS)));
+    };
+    let rows = std::iter::from_fn(|| lacking.number().zip(Source::read(&mut lacking)));
+    rows.filter(|(_, source)| wants(source)).map(|(hour, _)| gap(hour)).collect()
 }
 
 /// Whether a frame is from a release up to 0.3, and has a wanted held value that has changed within its hour.

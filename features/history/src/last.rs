@@ -1,17 +1,22 @@
-//! The last message of each recorded topic, in a bounded table.
+//! The last message of each recorded topic: a bounded table, and the search in the files for the topics that it lacks.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use crate::snapshot::Snapshot;
 use crate::source::{Entry, ORDER_BITS, OVERHEAD_BYTES, Source, Visitor};
 
 /// Memory of the last values: some 12,000 topics with short payloads. The topics that were silent for longest then leave the
-/// table, and their messages stay. Metric: `outpost_history_last_values_evicted_total`.
+/// table, and a query finds them in the files. Metric: `outpost_history_last_values_evicted_total`.
 pub const LAST_VALUES_BYTES_MAX: usize = 4 << 20;
 
 /// Bytes of a last value. A longer payload is cut and marked; its message is whole.
 pub const LAST_VALUE_BYTES_MAX: usize = 1_024;
+
+/// Topics of all files that one search for last values looks at, from the newest file on. The answer names the time at which the
+/// search has ended.
+pub const LAST_SEARCH_TOPICS_MAX: usize = 2_000_000;
 
 /// The time by which a stamp may be later than its message.
 const AHEAD_MS: u64 = 100;
@@ -29,6 +34,8 @@ pub(crate) struct LastValues {
     by_topic: BTreeMap<String, Last>,
     bytes: usize,
     pub evicted: u64,
+    /// The files may have topics that the table lacks.
+    pub lacks_topics: bool,
     /// The stamp of the newest end of a held value that this node has stored before its start.
     pub restored_end: u64,
 }
@@ -39,18 +46,20 @@ pub(crate) struct Restorer<'a> {
     pub until_ms: u64,
 }
 
+/// Completes a page of last values from files.
+pub(crate) struct Search<'a> {
+    pub of: &'a Snapshot,
+    pub after: Option<&'a str>,
+    pub length: usize,
+    pub page: BTreeMap<String, Last>,
+    /// The end of the present file. Newer files are read before.
+    pub until_ms: u64,
+    pub topics_seen: usize,
+}
+
 impl LastValues {
     pub fn set(&mut self, source: Arc<Source>, stamp: u64, payload: &[u8]) {
-        let mut beginning = &payload[..payload.len().min(LAST_VALUE_BYTES_MAX)];
-        // Half a character at the cut would make the text binary.
-        if let Err(error) = str::from_utf8(beginning)
-            && error.error_len().is_none()
-            && beginning.len() < payload.len()
-        {
-            beginning = &beginning[..error.valid_up_to()];
-        }
-        let last =
-            Last { source, stamp, beginning: beginning.to_vec(), payload_bytes: payload.len() };
+        let last = Last::new(source, stamp, payload);
         self.bytes += last.bytes();
         match self.by_topic.get_mut(&last.source.topic) {
             Some(known) => self.bytes -= std::mem::replace(known, last).bytes(),
@@ -73,6 +82,7 @@ impl LastValues {
 
     /// Drops the older quarter, so that the search is rare.
     fn evict(&mut self) {
+        self.lacks_topics = true;
         let mut stamps: Vec<_> = self.by_topic.values().map(|last| last.stamp).collect();
         let quarter = stamps.len() / 4;
         let (_, newest, _) = stamps.select_nth_unstable(quarter);
@@ -84,6 +94,18 @@ impl LastValues {
 }
 
 impl Last {
+    fn new(source: Arc<Source>, stamp: u64, payload: &[u8]) -> Self {
+        let mut beginning = &payload[..payload.len().min(LAST_VALUE_BYTES_MAX)];
+        // Half a character at the cut would make the text binary.
+        if let Err(error) = str::from_utf8(beginning)
+            && error.error_len().is_none()
+            && beginning.len() < payload.len()
+        {
+            beginning = &beginning[..error.valid_up_to()];
+        }
+        Self { source, stamp, beginning: beginning.to_vec(), payload_bytes: payload.len() }
+    }
+
     /// Whether the message is a held value that may still be in force. The stamps of a burst run ahead of the clock.
     pub fn holds_at(&self, wall_ms: u64) -> bool {
         let own_ms = self.stamp >> ORDER_BITS;
@@ -99,12 +121,15 @@ impl Last {
 
 impl Visitor for Restorer<'_> {
     fn wants(&mut self, source: &Source) -> bool {
-        let known = self.table.by_topic.get(&source.topic);
         if source.is_end {
             return !source.is_late;
         }
-        self.table.bytes < LAST_VALUES_BYTES_MAX * 3 / 4
-            && known.is_none_or(|last| last.stamp >> ORDER_BITS <= self.until_ms)
+        let Some(known) = self.table.by_topic.get(&source.topic) else {
+            let is_full = self.table.bytes >= LAST_VALUES_BYTES_MAX * 3 / 4;
+            self.table.lacks_topics |= is_full;
+            return !is_full;
+        };
+        known.stamp >> ORDER_BITS <= self.until_ms
     }
 
     fn visit(&mut self, source: &Source, entries: Vec<Entry>) {
@@ -116,6 +141,31 @@ impl Visitor for Restorer<'_> {
         let known = self.table.by_topic.get(&source.topic).map(|last| last.stamp);
         if let Some(entry) = entries.last().filter(|entry| Some(entry.stamp) > known) {
             self.table.set(Arc::new(source.clone()), entry.stamp, &entry.payload);
+        }
+    }
+}
+
+impl Visitor for Search<'_> {
+    fn wants(&mut self, source: &Source) -> bool {
+        self.topics_seen += 1;
+        let topic = &source.topic;
+        let end = self.page.last_key_value().filter(|_| self.page.len() >= self.length);
+        !source.is_end
+            && self.after.is_none_or(|after| **topic > *after)
+            && end.is_none_or(|(end, _)| topic <= end)
+            && self.page.get(topic).is_none_or(|known| known.stamp >> ORDER_BITS <= self.until_ms)
+            && self.of.selects(source)
+    }
+
+    fn visit(&mut self, source: &Source, entries: Vec<Entry>) {
+        let known = self.page.get(&source.topic).map(|last| last.stamp);
+        let newest = entries.iter().max_by_key(|entry| entry.stamp);
+        let is_news = |it: &&Entry| Some(it.stamp) > known && self.of.lists(source, it.stamp);
+        let Some(entry) = newest.filter(is_news) else { return };
+        let last = Last::new(Arc::new(source.clone()), entry.stamp, &entry.payload);
+        self.page.insert(source.topic.clone(), last);
+        if self.page.len() > self.length {
+            self.page.pop_last();
         }
     }
 }

@@ -20,6 +20,7 @@ mod hours;
 mod last;
 mod layout;
 mod log;
+mod marks;
 mod numbers;
 mod pending;
 mod plot;
@@ -56,6 +57,7 @@ pub fn exercise(input: &[u8]) {
     let _ = log::read_block(input, &mut Vec::new(), &mut sealed::Everything::default());
     let _ = sealed::Index::read(input);
     let _ = hours::read_rows(input, &mut |_| true, &mut |_, _, _| ());
+    let _ = hours::unsummarized(input, 0, &mut |_| true);
     values::numbers("a", input, &mut |_, _, _| ());
     let entry = |line: &[u8]| source::Entry { stamp: 0, payload: line.to_vec() };
     let lines: Vec<_> = input.split(|byte| *byte == b'\n').map(entry).collect();

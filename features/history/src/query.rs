@@ -91,6 +91,12 @@ pub struct Part {
     pub(crate) has_more: bool,
     pub(crate) plots: Vec<Plot>,
     pub(crate) gaps: Vec<Gap>,
+    /// Those with a cause that release 0.3 cannot read.
+    pub(crate) more_gaps: Vec<Gap>,
+    /// Earlier messages may be deleted.
+    pub(crate) kept_since_ms: u64,
+    /// The search for last values has left out the files up to this time.
+    pub(crate) searched_since_ms: Option<u64>,
     /// The node's `history.topics`.
     pub chosen: Vec<String>,
     /// The files that could not be read, each with the cause.

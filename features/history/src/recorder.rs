@@ -14,6 +14,7 @@ use crate::gaps::{self, Cause, Gap};
 use crate::hours::{HOUR_MS, Rows};
 use crate::last::{LastValues, Restorer};
 use crate::log::{self, Log};
+use crate::marks::Marks;
 use crate::pending::Pending;
 use crate::query::{Query, Question};
 use crate::sealed::{self, Everything};
@@ -43,6 +44,9 @@ pub struct History {
     files: Files,
     /// The files of earlier runs are known. Until then nothing is written, because numbers could clash.
     is_listed: bool,
+    /// The start of an earlier run that has not ended in order, until its gap is marked.
+    unended_ms: Option<u64>,
+    is_stopped: bool,
     /// The number of the first log of this run.
     first_number: u64,
     /// The time of the last [`History::follow_date`].
@@ -76,8 +80,8 @@ pub struct History {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Figures {
     pub recorded: u64,
-    /// In the order of [`Cause::ALL`].
-    pub lost: [u64; Cause::ALL.len()],
+    /// In the order of [`Cause::COUNTED`].
+    pub lost: [u64; Cause::COUNTED.len()],
     pub written_bytes: u64,
     pub bytes: u64,
     pub limit_bytes: u64,
@@ -108,12 +112,15 @@ impl History {
                 settings,
                 all: Vec::new(),
                 doubts: Doubts::default(),
+                marks: Marks::default(),
                 removed_for_size: 0,
                 removed_for_disk: 0,
             },
             first_number: 0,
             dated: now,
             is_listed: false,
+            unended_ms: None,
+            is_stopped: false,
             log: Log::new(1),
             pending: Pending::default(),
             gaps: Vec::new(),
@@ -138,6 +145,7 @@ impl History {
         history.restore_last_values(now);
         history.end_last_run(now);
         history.watch(now);
+        history.store_marks(now);
         history
     }
 
@@ -168,6 +176,7 @@ impl History {
         {
             self.fail(&error);
         }
+        self.store_marks(now);
     }
 
     pub fn record(&mut self, message: &Incoming<'_>, now: Now) {
@@ -240,6 +249,8 @@ impl History {
         self.end_batch();
         self.end_held_values(now.wall_ms << ORDER_BITS, now);
         self.flush(now);
+        self.is_stopped = self.gaps.is_empty();
+        self.store_marks(now);
     }
 
     /// Ends a batch of recorded messages, which become the last values of their topics.
@@ -247,7 +258,7 @@ impl History {
         self.pending.note_last_values(&mut self.last);
     }
 
-    /// Messages were lost before they reached the history.
+    /// Messages were lost before they reached the history. The cause is one of [`Cause::COUNTED`].
     pub fn handle_loss(&mut self, gap: Gap, now: Now) {
         self.figures.lost[gap.cause as usize] += gap.messages;
         gaps::add(&mut self.gaps, gap);
@@ -309,23 +320,23 @@ impl History {
         let settings = &self.files.settings;
         let kept = self.files.all.iter().filter(|file| !self.files.is_expired(file, now.wall_ms));
         let mut snapshot = Snapshot::new(Arc::clone(&self.files.folder), query, node, now.wall_ms);
+        let oldest_ms = now.wall_ms.saturating_sub(u64::from(settings.messages_days) * DAY_MS);
+        snapshot.kept_since_ms = oldest_ms.max(self.files.marks.deleted_until_ms.unwrap_or(0));
         if let Question::Last { after, limit } = snapshot.query.question.clone() {
-            let oldest_ms = now.wall_ms.saturating_sub(u64::from(settings.messages_days) * DAY_MS);
             let all = self.last.after(after.as_deref());
-            let all = all.filter(|last| last.stamp >> ORDER_BITS >= oldest_ms);
-            let selected = all.filter(|last| {
-                let begin_ms = snapshot.selects_from_ms(&last.source);
-                begin_ms.is_some_and(|begin_ms| last.stamp >> ORDER_BITS >= begin_ms)
-            });
+            snapshot.last_since_ms = oldest_ms;
+            let selected = all.filter(|last| snapshot.lists(&last.source, last.stamp));
             snapshot.last = selected.take(limit.saturating_add(1)).cloned().collect();
-            return snapshot;
+            if !self.last.lacks_topics {
+                return snapshot;
+            }
         }
         let selected = self.pending.tracks().into_iter().filter(|(it, _)| snapshot.selects(it));
         snapshot.pending =
             selected.map(|(it, entries)| (Arc::clone(it), entries.to_vec())).collect();
         snapshot.files = kept.cloned().collect();
         snapshot.blocks.clone_from(&self.log.blocks);
-        snapshot.gaps.clone_from(&self.gaps);
+        snapshot.gaps = self.gaps.iter().copied().chain(self.files.marks.gaps()).collect();
         snapshot
     }
 
@@ -357,7 +368,9 @@ impl History {
             self.files.all =
                 listed.iter().filter_map(|(name, bytes)| File::of(name, *bytes)).collect();
             self.files.all.sort();
-            self.files.doubts.restore(listed.iter().map(|(name, _)| name.as_str()));
+            let names = || listed.iter().map(|(name, _)| name.as_str());
+            self.files.doubts.restore(names());
+            self.unended_ms = self.files.marks.restore(names());
             self.log = Log::new(self.next_number());
             self.is_listed = true;
         }
@@ -382,6 +395,22 @@ impl History {
         Ok(())
     }
 
+    /// A failure is repeated after the next batch. The writes of messages report a disk that fails.
+    fn store_marks(&mut self, now: Now) {
+        let marks = &mut self.files.marks;
+        if let Some(began_ms) = self.unended_ms.take() {
+            let stored_ms = self.last.after(None).map(|last| last.stamp >> ORDER_BITS);
+            let earlier_ms =
+                stored_ms.filter(|ms| self.began_ms.is_none_or(|began_ms| *ms < began_ms));
+            marks.handle_crash(earlier_ms.fold(began_ms, u64::max), now.wall_ms);
+        }
+        let since_ms = marks.run_since_ms.or(self.began_ms.and(Some(now.wall_ms)));
+        marks.run_since_ms = since_ms.filter(|_| !self.is_stopped);
+        if self.is_listed {
+            _ = marks.store(&*self.files.folder);
+        }
+    }
+
     fn next_number(&self) -> u64 {
         self.files.all.iter().map(|file| file.number).fold(self.log.number, u64::max) + 1
     }
@@ -391,6 +420,7 @@ impl History {
         let Files { all, folder, .. } = &self.files;
         let is_kept =
             |file: &&File| file.kind == Kind::Messages && !self.files.is_expired(file, now.wall_ms);
+        self.last.lacks_topics |= all.iter().filter(is_kept).count() > RESTORED_FILES;
         for file in all.iter().rev().filter(is_kept).take(RESTORED_FILES) {
             let mut restorer = Restorer { table: &mut self.last, until_ms: file.last_ms() };
             // The queries that need a damaged file report it.
@@ -533,7 +563,7 @@ impl History {
         summaries.map_or(Ok(()), |frame| self.append_summaries(&file, &frame))?;
         self.figures.unsummarized += rows.left_out;
         if rows.left_out > 0 {
-            let text = "SUMMARY_FIELDS_MAX is reached: further fields get no hourly summary; choose fewer history.topics";
+            let text = "SUMMARY_FIELDS_MAX or SUMMARY_BYTES_MAX is reached: further fields get no hourly summary; choose fewer history.topics";
             self.notice("summaries", text.to_owned());
         }
         Ok(())
@@ -598,6 +628,7 @@ impl History {
             && self.files.remove(&File::log(self.log.number)).is_ok()
         {
             self.files.removed_for_disk += 1;
+            self.files.marks.handle_deletion(now.wall_ms);
             self.log = Log::new(self.next_number());
             self.fail(&disk_full());
         }

@@ -12,7 +12,7 @@ use crate::bytes::{self, BLOCK_BYTES, MAGIC};
 use crate::files::{DAY_MS, File, Folder, Kind};
 use crate::gaps::{self, Cause, Gap};
 use crate::hours::{self, HOUR_MS, Row};
-use crate::last::Last;
+use crate::last::{LAST_SEARCH_TOPICS_MAX, Last, Search};
 use crate::plotter::Plotter;
 use crate::query::{Cursor, Part, Query, Question, Selection};
 use crate::source::{Entry, ORDER_BITS, Source, Visitor};
@@ -40,7 +40,12 @@ pub struct Snapshot {
     pub(crate) blocks: Vec<Arc<[u8]>>,
     pub(crate) pending: Vec<(Arc<Source>, Vec<Entry>)>,
     pub(crate) gaps: Vec<Gap>,
+    /// From the table of last values. The files and the log are there only if that table lacks topics.
     pub(crate) last: Vec<Last>,
+    /// No last value is older.
+    pub(crate) last_since_ms: u64,
+    /// Earlier messages may be deleted.
+    pub(crate) kept_since_ms: u64,
 }
 
 /// One run over the files.
@@ -83,6 +88,8 @@ impl Snapshot {
             pending: Vec::new(),
             gaps: Vec::new(),
             last: Vec::new(),
+            last_since_ms: 0,
+            kept_since_ms: 0,
         }
     }
 
@@ -97,7 +104,8 @@ impl Snapshot {
 
     /// `None`: `is_late` became true between two files.
     pub fn answer(&self, is_late: &dyn Fn() -> bool) -> Option<Part> {
-        let mut scan = Scan { of: self, is_late, part: Part::default() };
+        let part = Part { kept_since_ms: self.kept_since_ms, ..Part::default() };
+        let mut scan = Scan { of: self, is_late, part };
         match &self.query.question {
             Question::Messages { after, limit, newest_first } => scan.page(Page {
                 of: self,
@@ -112,11 +120,7 @@ impl Snapshot {
             Question::Plots { fields, points, series } => {
                 scan.plots(Plotter::new(self, fields, *points, *series))?;
             }
-            Question::Last { limit, .. } => {
-                scan.part.has_more = self.last.len() > *limit;
-                scan.part.last =
-                    self.last.iter().take(*limit).map(|last| self.last_value(last)).collect();
-            }
+            Question::Last { after, limit } => scan.last_values(after.as_deref(), *limit)?,
         }
         Some(scan.part)
     }
@@ -128,6 +132,12 @@ impl Snapshot {
 
     pub(crate) fn selects(&self, source: &Source) -> bool {
         !self.places_of(source).is_empty()
+    }
+
+    /// Whether a message may be listed as a last value.
+    pub(crate) fn lists(&self, source: &Source, stamp: u64) -> bool {
+        let from_ms = self.selects_from_ms(source);
+        from_ms.is_some_and(|from_ms| stamp >> ORDER_BITS >= from_ms.max(self.last_since_ms))
     }
 
     /// The time from which the messages of a source are selected. `None`: they never are.
@@ -232,6 +242,25 @@ impl Scan<'_> {
         Some(())
     }
 
+    fn last_values(&mut self, after: Option<&str>, limit: usize) -> Option<()> {
+        let of = self.of;
+        let page = of.last.iter().map(|last| (last.source.topic.clone(), last.clone())).collect();
+        let length = limit.saturating_add(1);
+        let mut search = Search { of, after, length, page, until_ms: u64::MAX, topics_seen: 0 };
+        self.read_newest(&mut search);
+        for file in of.files.iter().rev().filter(|file| file.kind == Kind::Messages) {
+            if search.topics_seen > LAST_SEARCH_TOPICS_MAX {
+                self.part.searched_since_ms = self.part.searched_since_ms.max(Some(file.last_ms()));
+            } else {
+                search.until_ms = file.last_ms();
+                self.read_messages(file, &mut search)?;
+            }
+        }
+        self.part.has_more = search.page.len() > limit;
+        self.part.last = search.page.values().take(limit).map(|last| of.last_value(last)).collect();
+        Some(())
+    }
+
     /// Each file counts once: by its summaries if a step is an hour or more, and otherwise by its messages. One stands in
     /// for the other when that is deleted or damaged.
     fn plots(&mut self, mut plotter: Plotter<'_>) -> Option<()> {
@@ -290,7 +319,7 @@ impl Scan<'_> {
         Some(true)
     }
 
-    /// Summaries without the times of their held values are passed over, if their messages are among `kept`.
+    /// Summaries that lack fields, or the times of their held values, are passed over, if their messages are among `kept`.
     fn read_summaries(
         &mut self,
         file: &File,
@@ -306,9 +335,12 @@ impl Scan<'_> {
             }
             let rows = bytes::inflate(&deflated).unwrap_or_default();
             let wants = &mut |source: &Source| of.selects(source);
-            if hours::lacks_times(&rows, wants) && kept.iter().any(|file| file.key() == key) {
+            let gaps = hours::unsummarized(&rows, first_ms_of(key), wants);
+            let is_lacking = !gaps.is_empty() || hours::lacks_times(&rows, wants);
+            if is_lacking && kept.iter().any(|file| file.key() == key) {
                 continue;
             }
+            self.add_gaps(&gaps);
             done.insert(key);
             hours::read_rows(&rows, wants, &mut |source, field, row| {
                 plotter.add_row(source, field, row);
@@ -380,7 +412,8 @@ impl Scan<'_> {
     fn add_gaps(&mut self, found: &[Gap]) {
         let Selection { since_ms, until_ms, .. } = self.of.query.selection;
         for gap in found.iter().filter(|gap| gap.since_ms <= until_ms && since_ms <= gap.until_ms) {
-            gaps::add(&mut self.part.gaps, *gap);
+            let is_new = matches!(gap.cause, Cause::Crash | Cause::Unsummarized);
+            gaps::add(if is_new { &mut self.part.more_gaps } else { &mut self.part.gaps }, *gap);
         }
     }
 

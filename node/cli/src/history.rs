@@ -203,7 +203,8 @@ impl History {
                 };
             }
             output::print(&text)?;
-            page.note.iter().for_each(|note| eprintln!("outpost: {}", one_line(note)));
+            let note = page.note.iter().filter(|_| page.next.is_none());
+            note.for_each(|note| eprintln!("outpost: {}", one_line(note)));
             if page.next.is_none() {
                 page.unanswered
                     .iter()

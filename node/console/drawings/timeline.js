@@ -58,7 +58,7 @@ export function timeline(history, spans, onzoom) {
   const label = ([ms, text]) => h("span", { style: { left: `${axis.x(ms)}%` } }, text);
   const gap = ({ since_ms, until_ms, node, cause }) =>
     ui.hint(
-      `${node} recorded nothing from ${brief(since_ms)} to ${brief(until_ms)}: ${words(cause)}.`,
+      `The history of ${node} has a gap from ${brief(since_ms)} to ${brief(until_ms)}: ${words(cause)}.`,
     );
   const shownPanels = panels(series, !spans);
   const digits = shownPanels.flatMap(({ all }) => valueTicks(all).map(([, text]) => text.length));

@@ -160,7 +160,7 @@ answers! {
         /// The nodes that did not answer. Their data is missing.
         pub unanswered: Vec<String>,
         pub gaps: Vec<HistoryGap>,
-        /// The reason for an empty answer.
+        /// The reason for an empty answer, or for one that may be incomplete.
         pub note: Option<String>,
     }
 
@@ -169,9 +169,9 @@ answers! {
         pub since_ms: u64,
         pub until_ms: u64,
         pub node: String,
-        /// `overload`, `too_large`, `disk_full`, `write_failed` or `damaged`.
+        /// `overload`, `too_large`, `disk_full`, `write_failed`, `damaged`, `crash` or `unsummarized`.
         pub cause: String,
-        /// 0 for a damaged file, whose messages cannot be counted.
+        /// 0 for the last three causes, whose messages cannot be counted.
         pub messages: u64,
     }
 
@@ -271,7 +271,7 @@ answers! {
         pub nodes: Vec<String>,
         /// The nodes that did not answer.
         pub unanswered: Vec<String>,
-        /// The reason for an empty answer.
+        /// The reason for an empty answer, or for one that may be incomplete.
         pub note: Option<String>,
     }
 
@@ -299,7 +299,8 @@ impl HistoryCoverage {
             let count = if *messages == 0 { String::new() } else { format!("{messages} ") };
             let since = time(*since_ms);
             let until = time(*until_ms);
-            format!("node {node} lacks {count}messages between {since} and {until} ({cause})")
+            let lacks = if cause == "crash" { "may lack" } else { "lacks" };
+            format!("node {node} {lacks} {count}messages between {since} and {until} ({cause})")
         };
         self.unanswered.iter().map(silent).chain(self.gaps.iter().map(gap)).collect()
     }

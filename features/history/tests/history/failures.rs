@@ -253,7 +253,8 @@ fn last_values_survive_a_restart_and_their_table_is_bounded() {
     for number in 0..5_000 {
         bench.send(&format!("plant/many/{number}"), [b'x'; 1_000]);
     }
-    assert!(bench.history.figures().last_evicted > 0 && last(&bench).values[0].topic != "plant/a");
+    assert!(bench.history.figures().last_evicted > 0);
+    assert_eq!(last(&bench).values[0].payload.as_deref(), Some("5"), "it is found in its file");
 }
 
 /// The numbers 0 to 5, two in each of three files.

@@ -7,3 +7,4 @@ mod failures;
 mod held;
 mod plots;
 mod queries;
+mod sizes;

@@ -154,8 +154,7 @@ impl Feature for HistoryFeature {
         let meter: &mut dyn Meter = meter;
         let figures = self.0.figures.lock().clone();
         meter.set("history.messages_total", figures.recorded);
-        let lost =
-            Cause::ALL.into_iter().zip(figures.lost).filter(|(cause, _)| *cause != Cause::Damaged);
+        let lost = Cause::COUNTED.into_iter().zip(figures.lost);
         meter.set_by(
             "history.messages_lost_total",
             "cause",
