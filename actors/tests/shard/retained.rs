@@ -73,6 +73,22 @@ fn thousands_of_retained_messages_arrive_at_any_qos() {
     }
 }
 
+#[test]
+fn a_long_search_pauses_for_other_clients_and_a_short_way_is_taken() {
+    let mut world = World::new();
+    let sender = world.connect(fleeting("s"));
+    let one = |n: u16| Packet::Publish(Box::new(retained(&format!("t/{n:05}/state"), "on", 0, 0)));
+    world.send_all(sender, (0..9_000).map(one));
+    world.publish(sender, retained("t/last/cmd", "go", 0, 0));
+    world.sync();
+    let [leaping, searching] = ["leaping", "searching"].map(|name| world.connect(fleeting(name)));
+    world.subscribe(searching, "t/+/cmd", 0);
+    world.subscribe(leaping, "+/last/#", 0);
+    assert_eq!([world.drain(leaping).len(), world.drain(searching).len()], [1, 0]);
+    world.pass(1);
+    assert_eq!(world.drain(searching).len(), 1);
+}
+
 /// A SUBSCRIBE to two filters, of which one has a retained message.
 fn subscribe_to_both(world: &mut World, client: Client) {
     let sender = world.connect(fleeting("s"));

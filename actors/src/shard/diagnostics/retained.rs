@@ -43,7 +43,8 @@ impl Retained {
         after: &str,
         limit: usize,
     ) -> (Vec<Arc<Message>>, Option<String>) {
-        self.matching(filter, after, limit)
+        let found = self.search(filter, after, limit, usize::MAX);
+        (found.messages, found.last)
     }
 
     pub(crate) fn retained_info(&self, topic: &str, now: Now) -> Option<RetainedInfo> {

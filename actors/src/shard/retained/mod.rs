@@ -5,6 +5,7 @@ mod removed_names;
 pub(crate) mod replay;
 pub(crate) mod room;
 pub(crate) mod rows;
+mod search;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use outpost_membership::{RetainedEntry, RetainedMark};
 use outpost_model::Now;
 use outpost_model::lww::OwnWrites;
-use outpost_model::{Hlc, LwwEntry, LwwMap, LwwStamp, Message, MessageId, NodeId, TopicFilter};
+use outpost_model::{Hlc, LwwEntry, LwwMap, LwwStamp, Message, MessageId, NodeId};
 
 use crate::record::{self, RetainedFloor};
 use crate::shard::cluster::interface::Replica;
@@ -75,38 +76,6 @@ impl Ord for Kept {
 }
 
 impl Retained {
-    /// At most `limit` messages whose topic matches and comes after `after`, in order of topics, and the topic to continue after.
-    pub(crate) fn matching(
-        &self,
-        filter: &TopicFilter,
-        after: &str,
-        limit: usize,
-    ) -> (Vec<Arc<Message>>, Option<String>) {
-        if filter.is_exact() {
-            let found = self.map.get(filter.pattern()).map(|kept| Arc::clone(&kept.0));
-            return (found.into_iter().collect(), None);
-        }
-        // Everything before the first wildcard is a prefix of what can match.
-        let pattern = filter.pattern();
-        let fixed = &pattern[..pattern.find(['+', '#']).unwrap_or(pattern.len())];
-        let start = fixed.strip_suffix('/').filter(|_| pattern.ends_with('#')).unwrap_or(fixed);
-        let from = match after {
-            "" => Bound::Included(start),
-            after => Bound::Excluded(after),
-        };
-        let mut found = Vec::new();
-        let entries = self.map.range::<str, _>((from, Bound::Unbounded));
-        for (topic, entry) in entries.take_while(|(topic, _)| topic.starts_with(start)) {
-            if filter.matches(topic) {
-                found.extend(entry.value.as_ref().map(|kept| Arc::clone(&kept.0)));
-            }
-            if found.len() == limit {
-                return (found, Some(topic.to_string()));
-            }
-        }
-        (found, None)
-    }
-
     /// Topics after this one, in order, with their messages. `None` for removals.
     pub(crate) fn after<'a>(
         &'a self,
@@ -268,7 +237,7 @@ impl Retained {
     /// When [`Shard::retained_timeout`] has work, milliseconds of the monotonic clock.
     pub(crate) fn retained_due_ms(&self, clocks: &Clocks, now: Now) -> Option<u64> {
         let expiry_ms = self.retained_expiry_due_ms(clocks, now);
-        [expiry_ms, self.replica.due_ms()].into_iter().flatten().min()
+        [expiry_ms, self.replica.due_ms(), self.replays.due_ms()].into_iter().flatten().min()
     }
 }
 
@@ -293,6 +262,7 @@ impl Shard {
     }
 
     pub(crate) fn retained_timeout(&mut self) {
+        self.retained.replays.handle_timeout(self.now.mono_ms);
         self.expire_retained();
         self.cluster().review_retained();
     }

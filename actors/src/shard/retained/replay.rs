@@ -15,6 +15,9 @@ use crate::shard::{Access, Connections, Replaying, Retained, Sessions, ShardConf
 /// Retained messages sent to a session at once. More would not fit into the mailbox of its cell.
 const RETAINED_AT_ONCE: usize = 64;
 
+/// Topics that replays look at in vain before one of them pauses, so that the node serves other clients meanwhile.
+const MISSES_AT_ONCE: usize = 8_192;
+
 /// Retained messages that one subscription is still to get.
 #[derive(Debug)]
 pub(crate) struct Replay {
@@ -45,6 +48,10 @@ pub(super) struct Replays {
     of_session: BTreeMap<SessionId, VecDeque<Replay>>,
     /// Sessions that may have room.
     ready: BTreeSet<SessionId>,
+    /// Topics that were looked at in vain since the last pause.
+    misses: usize,
+    /// Sessions that pause until this monotonic time.
+    paused: Option<(u64, BTreeSet<SessionId>)>,
 }
 
 /// The messages that a session gets in one step of a replay.
@@ -122,7 +129,9 @@ impl Replays {
     /// The next replay of the first session that `has_room`. Sessions without room wait for [`Replays::wake`].
     fn take(&mut self, has_room: impl Fn(SessionId) -> bool) -> Option<(SessionId, Replay)> {
         while let Some(session) = self.ready.first().copied() {
-            let replays = self.of_session.get_mut(&session).filter(|_| has_room(session));
+            let is_paused = self.paused.as_ref().is_some_and(|(_, all)| all.contains(&session));
+            let replays =
+                self.of_session.get_mut(&session).filter(|_| !is_paused && has_room(session));
             let is_answered = |due: &Replay| due.unanswered.is_none();
             let next =
                 replays.and_then(|replays| replays.remove(replays.iter().position(is_answered)?));
@@ -132,6 +141,25 @@ impl Replays {
             };
         }
         None
+    }
+
+    fn count_misses(&mut self, session: SessionId, misses: usize, now_ms: u64) {
+        self.misses += misses;
+        if self.misses >= MISSES_AT_ONCE {
+            self.misses = 0;
+            self.paused.get_or_insert_with(|| (now_ms + 1, BTreeSet::new())).1.insert(session);
+        }
+    }
+
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        self.paused.as_ref().map(|(until_ms, _)| *until_ms)
+    }
+
+    pub(super) fn handle_timeout(&mut self, now_ms: u64) {
+        let over = self.paused.take_if(|(until_ms, _)| *until_ms <= now_ms);
+        for session in over.into_iter().flat_map(|(_, sessions)| sessions) {
+            self.wake(session);
+        }
     }
 
     fn put_back(&mut self, session: SessionId, due: Replay) {
@@ -223,7 +251,10 @@ impl Replaying<'_> {
         let (mut messages, mut last) = if is_sys(due.filter.pattern()) {
             self.diagnostics.sys_messages(&due.filter, &due.after, RETAINED_AT_ONCE)
         } else {
-            self.retained.matching(&due.filter, &due.after, RETAINED_AT_ONCE)
+            let found =
+                self.retained.search(&due.filter, &due.after, RETAINED_AT_ONCE, MISSES_AT_ONCE);
+            self.retained.replays.count_misses(session, found.misses, self.now.mono_ms);
+            (found.messages, found.last)
         };
         let fitting = fitting(&messages, self.config.out_bytes_max / SHED_DIVISOR);
         if fitting < messages.len() {
