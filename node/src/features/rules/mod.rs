@@ -73,8 +73,9 @@ struct Shared {
     signal: Arc<Notify>,
     /// Held from the reading of a rule's row until its change is stored.
     editing: tokio::sync::Mutex<()>,
-    /// Held from the reading of the rules until their rows for sites are stored.
-    addressing: tokio::sync::Mutex<()>,
+    /// Held from the reading of the rules until their rows for sites are stored. It has the digests of the stored rules that are
+    /// known to need no such rows.
+    addressing: tokio::sync::Mutex<BTreeSet<u64>>,
     /// Rules refused for `rules.rules_max`.
     refused: AtomicU64,
     /// Counts the times at which removed names were cleared, so that the rules end their held values.

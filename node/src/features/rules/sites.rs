@@ -1,6 +1,7 @@
 //! Rules for sites. A member derives the rows for the sites from the stored rules, and a leaf runs those rows.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,8 +35,11 @@ impl RuleFeature {
 
     /// `false`: the registry has refused the rows, and has logged that.
     pub(super) async fn write_site_rows(&self) -> bool {
-        let _addressing = self.0.addressing.lock().await;
-        let changes = self.blocking(Shared::outdated_site_rows).await;
+        let mut addressing = self.0.addressing.lock().await;
+        let known = std::mem::take(&mut *addressing);
+        let changes;
+        (changes, *addressing) =
+            self.blocking(move |shared| shared.outdated_site_rows(&known)).await;
         changes.is_empty() || self.0.registry.write(changes).await.is_ok()
     }
 
@@ -78,15 +82,36 @@ impl Shared {
             .filter_map(|name| Some((name.clone(), self.rule_of_hub(&name)?.encode().into())))
     }
 
-    fn outdated_site_rows(&self) -> Vec<Change> {
-        let mut names = self.names(ROWS);
-        names.append(&mut self.names(RULE_ROWS));
-        let rows = names.iter().filter_map(|name| {
-            let stored = self.registry.get(&format!("{ROWS}{name}"));
-            site_rows(name, stored.map(|row| History::decode(&row)).as_ref())
+    /// `known` has the digests of rules that need no rows for sites, so that they are not decoded again. Returns those of now too.
+    fn outdated_site_rows(&self, known: &BTreeSet<u64>) -> (Vec<Change>, BTreeSet<u64>) {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let digest = |name: &str, row: &[u8]| hasher.hash_one((name, row));
+        let mut names = self.names(RULE_ROWS);
+        let mut plain = BTreeSet::new();
+        self.registry.read(|table| {
+            for (key, row) in table.scan(ROWS, None) {
+                let name = &key[ROWS.len()..];
+                match known.get(&digest(name, row)) {
+                    Some(digest) => plain.insert(*digest),
+                    None => names.insert(name.to_owned()),
+                };
+            }
         });
-        let changes = rows.flatten().map(sites::change);
-        changes.filter(|(key, value)| self.registry.get(key) != *value).collect()
+        let mut changes = Vec::new();
+        for name in &names {
+            let stored = self.registry.get(&format!("{ROWS}{name}"));
+            let history = stored.as_ref().map(|row| History::decode(row));
+            let Some(rows) = site_rows(name, history.as_ref()) else { continue };
+            let rows = rows.map(sites::change);
+            let is_absent =
+                |(key, value): &Change| value.is_none() && self.registry.get(key).is_none();
+            plain.extend(
+                stored.filter(|_| rows.iter().all(is_absent)).map(|row| digest(name, &row)),
+            );
+            changes
+                .extend(rows.into_iter().filter(|(key, value)| self.registry.get(key) != *value));
+        }
+        (changes, plain)
     }
 
     fn names(&self, prefix: &str) -> BTreeSet<String> {
