@@ -51,8 +51,13 @@ use crate::udp::{self, UdpPort};
 /// Handshakes at once. Above this, clients must prove their address first; above twice this they are refused. Lower:
 /// many nodes that start together wait for each other; higher: a flood of first packets costs more memory.
 pub const HANDSHAKES_MAX: usize = 64;
-/// Longest incoming handshake.
-const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
+/// Longest handshake of a link over UDP. Lower: very slow lines get no link; higher: a dial that is stuck ends later.
+pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(40);
+/// An incoming handshake that takes longer is slow, and gives up its place among the others.
+const SLOW_HANDSHAKE: Duration = Duration::from_secs(5);
+/// Slow incoming handshakes at once. Further ones are dropped, and their nodes dial again. Lower: many sites on slow lines
+/// return later; higher: a flood of first packets costs more memory.
+pub const SLOW_HANDSHAKES_MAX: usize = 128;
 /// Refused addresses remembered, to log each once a minute and not at each attempt.
 const REFUSALS_REMEMBERED_MAX: usize = 64;
 /// Length of the peer's error text in the log.
@@ -354,14 +359,29 @@ pub(crate) fn reason(error: &impl std::fmt::Display) -> String {
 
 pub(crate) async fn accept(context: Arc<Context>) {
     let permits = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+    let slow_permits = Arc::new(Semaphore::new(SLOW_HANDSHAKES_MAX));
     while let Some(incoming) = context.endpoint.accept().await {
         match Arc::clone(&permits).try_acquire_owned() {
             _ if context.config.hub.is_some() => incoming.ignore(),
             Ok(permit) => {
                 let context = Arc::clone(&context);
+                let slow_permits = Arc::clone(&slow_permits);
                 tokio::spawn(async move {
-                    let established = handshake(&context, incoming).await;
-                    drop(permit);
+                    let addr = incoming.remote_address();
+                    let hold_place = async move {
+                        tokio::time::sleep(SLOW_HANDSHAKE).await;
+                        drop(permit);
+                        if let Ok(_permit) = slow_permits.try_acquire() {
+                            std::future::pending::<()>().await;
+                        }
+                    };
+                    let established = tokio::select! {
+                        established = handshake(&context, incoming) => established,
+                        () = hold_place => {
+                            context.refuse(addr, "its handshake is slow, like many others (SLOW_HANDSHAKES_MAX)");
+                            None
+                        }
+                    };
                     if let Some(connection) = established {
                         serve(context, connection).await;
                     }

@@ -63,7 +63,7 @@ pub struct ClusterConfig {
 /// Limits of one link. The defaults suit a LAN and a good WAN.
 #[derive(Debug, Clone)]
 pub struct LinkLimits {
-    /// Longest connection attempt. Higher: slow links work; lower: a restored link is used sooner.
+    /// Longest connection attempt without any answer. Higher: fewer packets; lower: a restored link is used sooner.
     pub dial_timeout: Duration,
     /// First pause between two attempts.
     pub redial_min: Duration,

@@ -2,6 +2,7 @@
 
 mod attempt;
 mod failure;
+mod patience;
 mod seed;
 mod seed_table;
 mod target;
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Sleep, sleep};
 
 pub use failure::{DialCause, DialFailure};
+pub(crate) use patience::on_line_of;
 pub(crate) use seed::{look_up, seed};
 pub(crate) use seed_table::SEED_ADDRESSES_MAX;
 use seed_table::{Reach, Report};
@@ -160,6 +162,9 @@ impl Dialler {
             sleep(Duration::from_millis(exponential_ms(first_ms, longest_ms, doublings))).await;
         }
         self.context.duplicates.until_may_link().await;
+        if transport == Transport::Udp {
+            drop(self.context.targets.line.lock().await);
+        }
         self.needs(transport)
     }
 

@@ -41,7 +41,7 @@ use crate::sink::{
 use crate::stats::{LANES, bump, lane_index, lane_name};
 use crate::tls::{self, Protocol};
 
-/// Time for a peer to open its streams. Higher: a stuck peer stays as a half-open link.
+/// Time for a peer to open its streams, beside four round trips. Higher: a stuck peer stays as a half-open link.
 const WELCOME_MAX: Duration = Duration::from_secs(3);
 /// Time a new connection waits for the one it replaces to end.
 const LINK_LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -108,7 +108,9 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
     let mut under_way = None;
     if dialled {
         under_way = links.answered(peer.id);
-        match timeout(WELCOME_MAX, connection.accept_uni()).await {
+        match timeout(crate::dial::on_line_of(&connection, WELCOME_MAX), connection.accept_uni())
+            .await
+        {
             Ok(Ok(stream)) => first = Some(stream),
             _ => return Ended::Refused,
         }

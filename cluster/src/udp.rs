@@ -53,11 +53,11 @@ pub(crate) fn open(
 }
 
 impl UdpPort {
-    /// Sends one probe, and returns when it is answered.
-    pub(crate) async fn probe(&self, addr: SocketAddr) {
+    /// Sends one probe at once. The future ends when it is answered.
+    pub(crate) fn probe(&self, addr: SocketAddr) -> impl Future<Output = ()> {
         let mut answers = self.answers.subscribe();
         self.send_probe(addr);
-        while answers.recv().await != Ok(self.mapped(addr)) {}
+        async move { while answers.recv().await != Ok(self.mapped(addr)) {} }
     }
 
     pub(crate) fn send_probe(&self, addr: SocketAddr) {

@@ -1,4 +1,4 @@
-//! A link over a line with delay and random loss.
+//! A link over a line with delay and random loss, or with few bits a second.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -46,6 +46,48 @@ async fn a_link_detects_random_loss_and_compresses_its_frames() {
     assert!(arrived.filter(|frame| frame.lane() == Lane::Sync).eq(sent), "frames were changed");
     assert!(carried.load(Ordering::Relaxed) < bytes / 3, "{carried:?} bytes for {bytes}");
     assert!(!cloud.status().members[0].lossy, "the other direction loses nothing");
+}
+
+#[tokio::test]
+async fn a_link_comes_up_over_a_line_on_which_a_handshake_takes_many_seconds() {
+    let plant = Plant::new("plant");
+    let (socket, line) = Relay::bind().await;
+    let (_silent, nowhere) = Relay::bind().await;
+    let config = |name, seeds: &[SocketAddr]| {
+        let mut config = plant.config(name, seeds);
+        config.advertise = Some(nowhere);
+        config.limits = outpost_cluster::LinkLimits::default();
+        config
+    };
+    let (cloud, _on_cloud) = start(config("cloud", &[])).await;
+    tokio::spawn(trickle(Arc::new(socket), cloud.local_addr()));
+    let (_site, on_site) = start(config("site", &[line])).await;
+    until("the site is linked", || on_site.linked("cloud")).await;
+}
+
+/// 16 kbit/s in each direction, with a round trip of 600 ms and a queue of 4 s.
+async fn trickle(socket: Arc<UdpSocket>, cloud: SocketAddr) {
+    let mut site = cloud;
+    let mut free_at = [tokio::time::Instant::now(); 2];
+    let mut buffer = vec![0; 65_536];
+    while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
+        if from != cloud {
+            site = from;
+        }
+        let now = tokio::time::Instant::now();
+        let free_at = &mut free_at[usize::from(from == cloud)];
+        if *free_at > now + Duration::from_secs(4) {
+            continue;
+        }
+        *free_at = now.max(*free_at) + Duration::from_micros(500 * (length as u64 + 28));
+        let due = *free_at + Duration::from_millis(300);
+        let to = if from == cloud { site } else { cloud };
+        let (socket, packet) = (Arc::clone(&socket), buffer[..length].to_vec());
+        tokio::spawn(async move {
+            tokio::time::sleep_until(due).await;
+            let _ = socket.send_to(&packet, to).await;
+        });
+    }
 }
 
 async fn carry(socket: Arc<UdpSocket>, cloud: SocketAddr, carried: Arc<AtomicUsize>) {

@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::{Connection, ConnectionError, Endpoint};
+use quinn::{Connecting, Connection, Endpoint};
 use tokio::time::{sleep, timeout};
 
+use super::patience::keep_line;
 use super::{DialCause, DialFailure, Dialler};
 use crate::link::{self, Ended};
 use crate::older_peers::OLDER_PEER_PAUSE;
@@ -92,12 +93,18 @@ impl Dialler {
         let Some(_under_way) = context.links.dial(addr) else { return Ok(Ended::Refused) };
         let factor = if failures % PATIENT_EVERY == PATIENT_EVERY - 1 { 2 } else { 1 };
         let time_limit = context.config.limits.dial_timeout * factor;
-        let answer = self.handshake(&context.endpoint, addr, time_limit).await;
+        let mut line = None;
+        let answer = self.handshake_over_udp(addr, time_limit, &mut line).await;
         self.findings.send_modify(|findings| findings.is_udp_silent = answer.is_none());
         let text = match answer {
             Some(Ok(connection)) => {
                 on_connect();
-                return self.run_link(connection).await;
+                let link = self.run_link(connection.clone());
+                let mut link = std::pin::pin!(link);
+                return tokio::select! {
+                    ended = &mut link => ended,
+                    () = keep_line(context, line, &connection) => link.await,
+                };
             }
             Some(Err(error)) if super::is_refusal(&error) => {
                 return Err(DialCause::Certificate.with_text(cluster::refusal(&error)));
@@ -141,8 +148,12 @@ impl Dialler {
         }
         let endpoint = tunnel.endpoint.clone();
         let addr = tunnel.remote;
-        let answer =
-            tunnel.while_open(self.handshake(&endpoint, addr, TUNNEL_HANDSHAKE_TIME_MAX)).await;
+        let handshake = async {
+            let connecting = self.connect(&endpoint, addr)?;
+            let answer = timeout(TUNNEL_HANDSHAKE_TIME_MAX, connecting).await.ok()?;
+            Some(answer.inspect_err(|error| context.note_failure(addr, error)))
+        };
+        let answer = tunnel.while_open(handshake).await;
         let Some(answer) = answer else {
             context.renewal.note_rejection();
             return Err("closed by the other node, whose log has the reason".to_owned().into());
@@ -153,19 +164,9 @@ impl Dialler {
         context.tunnels.carry(tunnel, &connection, self.run_link(connection.clone())).await
     }
 
-    /// `None` without an answer.
-    async fn handshake(
-        &self,
-        endpoint: &Endpoint,
-        addr: SocketAddr,
-        time_limit: Duration,
-    ) -> Option<Result<Connection, ConnectionError>> {
-        let context = &self.context;
-        let client = context.credentials.now().client.clone();
-        let name = context.duplicates.server_name();
-        let answer =
-            timeout(time_limit, endpoint.connect_with(client, addr, &name).ok()?).await.ok()?;
-        Some(answer.inspect_err(|error| context.note_failure(addr, error)))
+    pub(super) fn connect(&self, endpoint: &Endpoint, addr: SocketAddr) -> Option<Connecting> {
+        let client = self.context.credentials.now().client.clone();
+        endpoint.connect_with(client, addr, &self.context.duplicates.server_name()).ok()
     }
 
     async fn run_link(&self, connection: Connection) -> Result<Ended, DialFailure> {

@@ -17,6 +17,8 @@ pub(crate) struct Targets {
     pub(crate) seeds: SeedTable,
     /// Members that are being dialled.
     absent: AtomicU64,
+    /// At a leaf: held by a dial that is slow, and makes progress.
+    pub(super) line: tokio::sync::Mutex<()>,
 }
 
 pub(super) enum Target {

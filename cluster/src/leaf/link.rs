@@ -25,6 +25,7 @@ use tokio::time::{sleep, timeout};
 use super::transfer::{self, read_all, within};
 use super::uplink::{self, Claim};
 use crate::cluster::{self, Context};
+use crate::dial::on_line_of;
 use crate::sink::LinkHandle;
 use crate::stats::bump;
 use crate::tls;
@@ -217,7 +218,8 @@ async fn welcome(
         }
         Ok(())
     };
-    let sent = within(if is_large { SHARE_WAIT } else { ROW_WAIT }, send).await;
+    let sent =
+        within(on_line_of(connection, if is_large { SHARE_WAIT } else { ROW_WAIT }), send).await;
     sent.map_err(|why| format!("leaf {} does not take its share: {why}", peer.name))?;
     Ok(Admitted { role: Role::Leaf(row), turn: Some(turn), claim: None })
 }
@@ -227,7 +229,7 @@ async fn greeting(peer: &Identity, connection: &Connection) -> Result<Greeting, 
         let (_, mut from) = connection.accept_bi().await?;
         Ok(serde_json::from_slice(&read_all(&mut from, GREETING_BYTES).await?)?)
     };
-    let greeting = within(ROW_WAIT, receive).await;
+    let greeting = within(on_line_of(connection, ROW_WAIT), receive).await;
     greeting.map_err(|why| format!("leaf {} has sent no valid greeting: {why}", peer.name))
 }
 

@@ -18,6 +18,7 @@ use tokio::time::{timeout, timeout_at};
 use super::link::{REFUSED_PAUSE, ROW_WAIT, SHARE_WAIT, TURN_WAIT};
 use super::transfer::{TransferError, read_all, send, within};
 use crate::cluster::Context;
+use crate::dial::on_line_of;
 use crate::{dial, tls};
 
 /// Interval at which a leaf without a link reads the addresses of the members.
@@ -99,7 +100,7 @@ pub(super) async fn greet(
     let share = context.sink.own_share().unwrap_or_default();
     let greeting = context.sink.greeting().with_share(&share);
     let greeting = serde_json::to_vec(&greeting).expect("texts and numbers");
-    let sent = within(ROW_WAIT, send(connection, &greeting)).await;
+    let sent = within(on_line_of(connection, ROW_WAIT), send(connection, &greeting)).await;
     sent.map_err(|why| format!("the hub takes no greeting: {why}"))?;
     let (bytes, began) =
         receive(connection).await.map_err(|why| format!("the hub has sent no share: {why}"))?;
@@ -146,14 +147,14 @@ async fn receive(connection: &Connection) -> Result<(Vec<u8>, Instant), Transfer
     let mut receive = std::pin::pin!(receive);
     let began = Instant::now();
     loop {
-        if let Ok(bytes) = timeout(REFUSED_PAUSE, &mut receive).await {
+        if let Ok(bytes) = timeout(on_line_of(connection, REFUSED_PAUSE), &mut receive).await {
             return bytes;
         }
         // A hub that has restarted answers this ping with a reset. A hub that is gone acknowledges nothing.
         let received = || connection.stats().udp_rx.datagrams;
         let before = received();
         let _ = connection.send_datagram(bytes::Bytes::new());
-        if let Ok(bytes) = timeout(REFUSED_PAUSE, &mut receive).await {
+        if let Ok(bytes) = timeout(on_line_of(connection, REFUSED_PAUSE), &mut receive).await {
             return bytes;
         }
         if received() == before {
