@@ -154,6 +154,10 @@ async fn a_short_cut_changes_no_window_also_of_a_drained_member() {
     for total in [1 + 2 + 4, 8 + 16 + 32] {
         assert_eq!(next_json(&mut results).await, json!({ "total": total }));
     }
+    for node in &nodes {
+        reaches(node.http(), "sum", "/queued", 0).await;
+        assert_eq!(status(node.http(), "sum").await["counts"]["forks"], 0);
+    }
 }
 
 #[e2e]

@@ -236,6 +236,11 @@ impl Job {
         self.header().is_some_and(|header| header.keepers().eq([self.me]))
     }
 
+    /// Whether this node has changed the state, and no other keeper has followed it since.
+    pub fn has_worked_alone(&self) -> bool {
+        self.past.has_worked_alone
+    }
+
     /// Whether a linked node takes part in the job.
     pub fn has_peer(&self, peer: NodeId) -> bool {
         self.peers.contains_key(&peer)

@@ -85,6 +85,8 @@ struct Status {
     halt: Option<Condition>,
     /// The absent keeper for which the windows wait.
     awaited: Option<String>,
+    /// In the last absence of a keeper, this node's run has only waited. So its loss has repeated no result.
+    has_only_waited: bool,
     counts: outpost_keyed::Counts,
     /// The linked members that do not take part, each with the monotonic time since then.
     silent: BTreeMap<NodeId, u64>,

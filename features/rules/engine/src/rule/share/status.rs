@@ -1,12 +1,13 @@
 //! A shared rule for operators: its runner, the reason for a halt, and its entries in the list of problems.
 
-use outpost_keyed::{Job, Standing};
+use outpost_keyed::{Contact, Job, Standing};
 use outpost_model::{NodeId, counted};
 use outpost_problems::{Level, ListedProblem, problem};
 use tracing::{info, warn};
 
 use super::Share;
 use super::turn::has_run_last;
+use crate::Program;
 use crate::cluster::Cluster;
 use crate::rule::{Condition, Round, Rule};
 
@@ -32,6 +33,27 @@ impl Share {
     pub fn delay(&self) -> Option<String> {
         let name = self.status.awaited.as_ref()?;
         Some(format!("the rule's windows wait for {name}, which is away, for up to a minute"))
+    }
+
+    /// At the runner. A keeper is awaited for `wait_ms`.
+    pub(super) fn note_absences(
+        &mut self,
+        job: &Job,
+        program: &Program,
+        wait_ms: u64,
+        round: &Round<'_>,
+    ) {
+        let away = |(id, contact)| {
+            if let Contact::Away { for_ms } = contact { Some((for_ms, id)) } else { None }
+        };
+        let latest = job.contacts(round.now.mono_ms).filter_map(away).min();
+        let awaited = latest.filter(|(for_ms, _)| *for_ms < wait_ms && program.plan.has_window());
+        let status = &mut self.status;
+        status.awaited = awaited.map(|(_, id)| round.cluster.name(id.0).to_owned());
+        if latest.is_some() {
+            let was_idle = status.has_only_waited || !job.has_worked_alone();
+            status.has_only_waited = was_idle && awaited.is_some() && program.timers.is_empty();
+        }
     }
 
     pub fn problems(&self, rule: &str, cluster: &Cluster, now_ms: u64) -> Vec<ListedProblem> {
@@ -113,7 +135,7 @@ impl Rule {
         let is_cut =
             has_lost && share.keeps && !share.circle.is_draining && now_ms >= share.rests_until_ms;
         let (old, new) = (std::mem::replace(&mut status.counts, job.counts()), job.counts());
-        if is_cut || new.lost_branches > old.lost_branches {
+        if (is_cut || new.lost_branches > old.lost_branches) && !status.has_only_waited {
             let is_told =
                 status.forked_ms.replace(now_ms).is_some_and(|ms| now_ms < ms + SILENT_MS);
             if !is_told {

@@ -174,9 +174,7 @@ impl Rule {
         if is_held || is_due {
             job.ask_keepers(if is_held { RETRY_MS } else { ASK_EVERY_MS });
         }
-        let is_awaited = |it: &Contact| matches!(it, Contact::Away { for_ms } if *for_ms < wait_ms);
-        let awaited = keepers.iter().find(|(_, it)| (is_held || is_due) && is_awaited(it));
-        share.status.awaited = awaited.map(|(id, _)| cluster.name(id.0).to_owned());
+        share.note_absences(job, program, wait_ms, round);
         if let Some(present) = held.filter(|_| is_done) {
             self.begin_holds(program, &present, round);
         }
