@@ -130,6 +130,7 @@ proptest! {
     fn restarts_and_passing_failures_change_no_state(
         steps in prop::collection::vec((0..3_u8, 0..6_u8), 0..60),
     ) {
+        let restarts = steps.iter().filter(|(_, action)| *action == 0).count();
         let mut node = Node::new();
         let mut expected = [String::new(), String::new(), String::new()];
         for (number, (key, action)) in steps.into_iter().enumerate() {
@@ -147,7 +148,17 @@ proptest! {
         }
         node.script.failing.lock().unwrap().clear();
         node.pass(13_000);
-        prop_assert_eq!(["0", "1", "2"].map(|key| node.state(key)), expected);
+        // A step that was open at repeated deaths is set aside as their cause, and loses its place.
+        if node.summary().aside > 0 {
+            prop_assert!(restarts >= 3);
+            node.order(Order::Retry(None));
+            let sorted = |state: String| state.split(';').map(str::to_owned).collect::<std::collections::BTreeSet<_>>();
+            let states = ["0", "1", "2"].map(|key| node.state(key));
+            prop_assert_eq!(states.concat().len(), expected.concat().len());
+            prop_assert_eq!(states.map(sorted), expected.map(sorted));
+        } else {
+            prop_assert_eq!(["0", "1", "2"].map(|key| node.state(key)), expected);
+        }
         prop_assert_eq!((node.summary().parked, node.summary().troubled), (0, 0));
     }
 }
