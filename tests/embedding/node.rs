@@ -7,6 +7,7 @@ use outpost::Error;
 use outpost::driver::{
     Driver, DriverError, DriverSpec, Open, PortKind, Readings, Resource, ValueType,
 };
+use tracing::instrument::WithSubscriber as _;
 
 use super::{ask, builder};
 use crate::support::{until, within};
@@ -49,6 +50,16 @@ async fn an_own_driver_serves_a_device_that_a_changed_file_adds() {
     std::fs::write(&file, device("a") + &device("b")).unwrap();
     assert_eq!(within("the new device", of_b.next()).await.unwrap().payload(), b"1");
     node.stop().await;
+}
+
+#[e2e]
+async fn a_stop_leaves_no_part_that_keeps_the_store_open() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = builder(folder.path()).start().await.unwrap();
+    let errors = tempfile::NamedTempFile::new().unwrap();
+    let log = tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR);
+    node.stop().with_subscriber(log.with_writer(errors.reopen().unwrap()).finish()).await;
+    assert_eq!(std::fs::read_to_string(&errors).unwrap(), "");
 }
 
 #[e2e]

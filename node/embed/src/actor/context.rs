@@ -108,8 +108,12 @@ impl Context {
             return Err(refused("name the output in Mailbox::holds".to_owned()));
         }
         let demand = Demand::Value(value.to_owned());
-        let plant = self.actors.wired.plant();
-        plant.hold(output, &self.entry.client.name, demand, whole_ms(lease)).map_err(refused)
+        let wired =
+            self.actors.wired().ok_or_else(|| refused("the node has stopped".to_owned()))?;
+        wired
+            .plant()
+            .hold(output, &self.entry.client.name, demand, whole_ms(lease))
+            .map_err(refused)
     }
 
     /// Calls [`Actor::handle_timer`] once, after this time. It replaces a timer of the same name.

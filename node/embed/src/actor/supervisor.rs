@@ -69,7 +69,8 @@ pub(crate) type Function = (String, Box<dyn Fn(Client) -> BoxFuture<'static, ()>
 pub(crate) struct Actors {
     me: Weak<Self>,
     pub(crate) client: Client,
-    pub(super) wired: Arc<dyn WiredPlant>,
+    /// `None` after the stop, because the devices keep the store open.
+    wired: Mutex<Option<Arc<dyn WiredPlant>>>,
     config: LiveConfig,
     store: Weak<DiskStore>,
     tree: OnceLock<ActorRef<TreeMsg>>,
@@ -95,7 +96,7 @@ impl Actors {
         Arc::new_cyclic(|me| Self {
             me: me.clone(),
             client: Client::new(node),
-            wired,
+            wired: Mutex::new(Some(wired)),
             config: node.live.clone(),
             store: Arc::downgrade(node.store),
             tree: OnceLock::new(),
@@ -204,9 +205,13 @@ impl Actors {
         }
     }
 
+    pub(super) fn wired(&self) -> Option<Arc<dyn WiredPlant>> {
+        self.wired.lock().clone()
+    }
+
     fn set_outputs(&self, entry: &Entry, outputs: &[String]) {
-        if !entry.mailbox.outputs.is_empty() {
-            self.wired.plant().set_outputs_of_actor(&entry.client.name, outputs);
+        if let Some(wired) = self.wired().filter(|_| !entry.mailbox.outputs.is_empty()) {
+            wired.plant().set_outputs_of_actor(&entry.client.name, outputs);
         }
     }
 
@@ -310,6 +315,7 @@ impl Feature for Actors {
         Box::pin(async {
             self.stop_all().await;
             self.running_functions.stop().await;
+            self.wired.lock().take();
         })
     }
 }
