@@ -3,6 +3,7 @@
 use outpost_health::{Column, Outcome, Thing};
 use serde_json::Value;
 
+use super::remote_times::Times;
 use crate::http::error::ApiError;
 
 const MISSING: &str = "conditions need rule SQL, and this build lacks the feature `rules`";
@@ -22,7 +23,11 @@ impl Query {
         match self.0 {}
     }
 
-    pub fn matches(&self, _: Thing<'_>, _: &[&Column]) -> Result<bool, String> {
+    pub fn reads_times(&self) -> bool {
+        match self.0 {}
+    }
+
+    pub fn matches(&self, _: Thing<'_>, _: &[&Column], _: Option<Times>) -> Result<bool, String> {
         match self.0 {}
     }
 
