@@ -117,7 +117,6 @@ impl Devices {
         })
     }
 
-    #[cfg_attr(not(feature = "rules"), expect(dead_code, reason = "only rules use it"))]
     pub(crate) fn plant(&self) -> Arc<dyn WiredPlant> {
         let node = self.live.borrow().node.name.clone();
         let names = Arc::clone(&self.names);
