@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::support::{Plant, Relay, start, until};
+use outpost_cluster::{ClusterConfig, LinkLimits};
 use outpost_membership::{Lane, PeerFrame};
 use tokio::net::UdpSocket;
 
@@ -18,11 +19,7 @@ async fn a_link_detects_random_loss_and_compresses_its_frames() {
     let plant = Plant::new("plant");
     let (socket, line) = Relay::bind().await;
     let (_silent, nowhere) = Relay::bind().await;
-    let config = |name, seeds: &[SocketAddr]| {
-        let mut config = plant.config(name, seeds);
-        config.advertise = Some(nowhere);
-        config
-    };
+    let config = |name, seeds: &[SocketAddr]| only_by_seeds(&plant, name, seeds, nowhere);
     let (cloud, on_cloud) = start(config("cloud", &[])).await;
     let carried = Arc::new(AtomicUsize::new(0));
     tokio::spawn(carry(Arc::new(socket), cloud.local_addr(), Arc::clone(&carried)));
@@ -53,16 +50,24 @@ async fn a_link_comes_up_over_a_line_on_which_a_handshake_takes_many_seconds() {
     let plant = Plant::new("plant");
     let (socket, line) = Relay::bind().await;
     let (_silent, nowhere) = Relay::bind().await;
-    let config = |name, seeds: &[SocketAddr]| {
-        let mut config = plant.config(name, seeds);
-        config.advertise = Some(nowhere);
-        config.limits = outpost_cluster::LinkLimits::default();
-        config
+    let config = |name, seeds: &[SocketAddr]| ClusterConfig {
+        limits: LinkLimits::default(),
+        ..only_by_seeds(&plant, name, seeds, nowhere)
     };
     let (cloud, _on_cloud) = start(config("cloud", &[])).await;
     tokio::spawn(trickle(Arc::new(socket), cloud.local_addr()));
     let (_site, on_site) = start(config("site", &[line])).await;
     until("the site is linked", || on_site.linked("cloud")).await;
+}
+
+/// The node advertises an address that never answers, so no link bypasses the line.
+fn only_by_seeds(
+    plant: &Plant,
+    name: &str,
+    seeds: &[SocketAddr],
+    nowhere: SocketAddr,
+) -> ClusterConfig {
+    ClusterConfig { advertise: Some(nowhere), ..plant.config(name, seeds) }
 }
 
 /// 16 kbit/s in each direction, with a round trip of 600 ms and a queue of 4 s.
