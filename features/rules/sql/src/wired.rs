@@ -5,6 +5,8 @@
 //! A scope counts the failed values that it reads. A decision during which that count rises is *blind*, and the host then lets
 //! only safe commands pass. A test for the failure itself is not blind, nor is an `AND` or `OR` that another operand decides.
 
+use std::time::Duration;
+
 use minicbor::{Decode, Encode};
 
 use crate::eval::Scope;
@@ -55,12 +57,11 @@ impl Event<'_> {
         record.flatten().is_some_and(|record| record.member("stopped") == Value::Bool(true))
     }
 
-    /// Whether the device may have been read without a gap for this time. A killed node cannot announce its gap, so the records
-    /// after the gap have the time since its end.
-    pub(crate) fn is_watched_for(&self, span_ms: f64) -> bool {
+    /// For a record: the time since the last gap in the polls of its device. A killed node cannot announce its gap.
+    pub(crate) fn online_for(&self) -> Option<Duration> {
         let record = (self.wired == Some(Wired::Record)).then(|| Value::parse(self.payload));
-        let online_ms = record.flatten().and_then(|record| record.member("online_ms").to_f64());
-        online_ms.is_none_or(|online_ms| online_ms >= span_ms)
+        let online_ms = record.flatten()?.member("online_ms").to_f64()?;
+        Some(Duration::from_millis(online_ms as u64))
     }
 }
 

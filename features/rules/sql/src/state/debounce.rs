@@ -79,6 +79,17 @@ impl Wait {
         }
     }
 
+    /// Drops the held time from before a gap that ended so long ago.
+    pub fn shorten_to(memory: &mut Vec<Kept>, held: Duration) {
+        if let Some(wait) = Self::read(memory).filter(|wait| wait.held > held) {
+            *memory = Self { held, ..wait }.numbers();
+        }
+    }
+
+    pub fn is_over(memory: &[Kept], hold: Duration) -> bool {
+        Self::rest(memory, hold).is_some_and(|rest| rest.is_zero())
+    }
+
     /// The value of `debounce`. It is unknown while a wait that was over runs again after a restart. `false` would make
     /// `changed` act twice in one episode.
     pub fn conclude(memory: &mut Vec<Kept>, is_over: bool) -> Option<bool> {

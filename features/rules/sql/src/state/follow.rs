@@ -95,8 +95,11 @@ impl<'a> Run<'a, '_> {
             None => call.function.advance(memory, value, at, now_ms),
         };
         if let Series::Debounce { hold } = call.function {
-            let is_watched = held.is_some() || event.is_watched_for(whole_ms(hold) as f64);
-            result = Wait::conclude(memory, is_watched && result == Value::Bool(true)).into();
+            if let Some(online) = event.online_for().filter(|_| held.is_none()) {
+                Wait::shorten_to(memory, online);
+            }
+            let is_over = result == Value::Bool(true) && Wait::is_over(memory, hold);
+            result = Wait::conclude(memory, is_over).into();
         }
         let rest = call.function.rest(memory);
         if matches!((call.function, &result), (Series::Debounce { .. }, Value::Undefined)) {

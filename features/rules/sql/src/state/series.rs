@@ -79,7 +79,7 @@ impl Series {
             Self::Changed => changed(memory, value).into(),
             Self::Debounce { hold } => {
                 Wait::advance(memory, value.to_bool(), at, now_ms);
-                Wait::rest(memory, hold).is_some_and(|rest| rest.is_zero()).into()
+                Wait::is_over(memory, hold).into()
             }
             Self::Ewma { weight } => ewma(memory, &value, weight).into(),
             Self::Zscore { span } => zscore(memory, &value, span).into(),

@@ -183,6 +183,18 @@ fn a_bit_holds_only_while_it_is_read() {
     }
 }
 
+#[test]
+fn a_freeze_after_a_kill_brings_no_held_time_back() {
+    let sql = format!("SELECT VALUE debounce(values.fault = 1, 5) FROM '{POLLS}'");
+    let mut rule = Running::within(ROOMY, compile(Dialect::Emqx, &sql));
+    // The node is killed after its second 4, and frozen for a minute after its second 5. Only `online_ms` counts the freeze.
+    let held = [(0, 60), (4, 64), (5, 0), (6, 61), (9, 64), (10, 65)].map(|(second, online_s)| {
+        let record = format!(r#"{{"online_ms":{online_s}e3,"values":{{"fault":true}}}}"#);
+        rule.step(&Event { wall_ms: second * 1_000, ..poll(&record) })
+    });
+    assert_eq!(held, ["false", "false", "false", "false", "false", "true"]);
+}
+
 fn poll(record: &str) -> Event<'_> {
     Event { topic: POLLS, wired: Some(Wired::Record), ..message(record) }
 }
