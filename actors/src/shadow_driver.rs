@@ -13,7 +13,7 @@ use outpost_shadow::{
     Effect, Event, Output, PeerError, RequestKind, ShadowKey, ShadowService, ShadowsLeft,
     parse_topic,
 };
-use outpost_store::{Batch, Lsn, Op, Space, Store, SubmitError};
+use outpost_store::{Batch, Lsn, Op, Space, Store, SubmitError, Urgency};
 use tracing::warn;
 
 use crate::shard::LocalPublish;
@@ -267,11 +267,11 @@ impl ShadowDriver {
     /// Gives the service's rows to the store.
     pub fn write(&mut self, store: &dyn Store) -> Written {
         loop {
-            let Some(next) = self.unwritten.take().or_else(|| self.take_commits()) else {
+            let Some(mut next) = self.unwritten.take().or_else(|| self.take_commits()) else {
                 return Written::All;
             };
             if !next.rows.is_empty() && !self.failed {
-                match store.submit(next.rows.clone()) {
+                match store.offer(&mut next.rows, Urgency::Now) {
                     Ok(lsn) => self.last = lsn,
                     Err(SubmitError::Busy { .. }) => {
                         self.unwritten = Some(next);

@@ -16,6 +16,7 @@ use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use hashbrown::HashMap;
 use outpost_model::Hlc;
 
 use crate::document::Shadow;
@@ -29,9 +30,11 @@ const ROW_WITH_FACTS: u8 = 0xf1;
 /// Approximate size of an index entry with its change log entry, without names.
 const ENTRY_BYTES: usize = 300;
 /// The place of a shadow in the table of those in memory. The allocator adds about an eighth to the shadow itself.
-const HOT_BYTES: usize = 224;
+const HOT_BYTES: usize = 288;
 /// The cache evicts one part in this many at once.
 const LET_GO: usize = 8;
+/// A shadow leaves memory when it was not used for one to two times this long.
+const UNUSED_MS: u64 = 300_000;
 
 const EXISTS: u8 = 1;
 /// Only earlier releases set this flag.
@@ -71,7 +74,8 @@ pub(crate) struct Loaded {
 #[derive(Default)]
 pub(crate) struct ShadowCache {
     index: BTreeMap<ShadowKey, Facts>,
-    hot: BTreeMap<ShadowKey, Hot>,
+    /// No result depends on the order of this map.
+    hot: HashMap<ShadowKey, Hot>,
     rows: Option<Box<dyn ShadowRows>>,
     hot_max: usize,
     hot_bytes: usize,
@@ -80,6 +84,8 @@ pub(crate) struct ShadowCache {
     trim_at: (usize, usize),
     /// Counts uses.
     turn: u64,
+    /// The time of the last search for unused shadows, and the turn at that time.
+    searched: (u64, u64),
     /// Commits up to this number are durable.
     synced: u64,
     existing: usize,
@@ -90,6 +96,8 @@ pub(crate) struct ShadowCache {
 
 struct Hot {
     shadow: Arc<Shadow>,
+    /// As in the index, whose search is slower.
+    facts: Facts,
     /// Time of the last use.
     turn: u64,
     /// The commit with its row; 0 when it was read from disk.
@@ -169,7 +177,7 @@ impl ShadowCache {
     }
 
     pub fn facts(&self, key: &ShadowKey) -> Option<&Facts> {
-        self.index.get(key)
+        self.hot.get(key).map(|hot| &hot.facts).or_else(|| self.index.get(key))
     }
 
     /// All facts, sorted by key.
@@ -236,8 +244,9 @@ impl ShadowCache {
             return Some(Arc::clone(&hot.shadow));
         }
         let shadow = self.get(key)?;
+        let facts = *self.index.get(key)?;
         self.trim();
-        self.keep(key.clone(), Arc::clone(&shadow), 0);
+        self.keep(key.clone(), (Arc::clone(&shadow), facts), 0);
         Some(shadow)
     }
 
@@ -248,9 +257,9 @@ impl ShadowCache {
         loaded.encode(&mut row);
         shadow.encode(&mut row);
         row.0.shrink_to_fit();
-        self.note(key.clone(), loaded.facts);
+        self.note(&key, loaded.facts);
         self.turn += 1;
-        self.keep(key, Arc::new(shadow), commit);
+        self.keep(key, (Arc::new(shadow), loaded.facts), commit);
         row.0
     }
 
@@ -263,7 +272,7 @@ impl ShadowCache {
     }
 
     /// Loads a row at the start.
-    pub fn load(&mut self, key: ShadowKey, row: &[u8]) -> Result<Loaded, WireError> {
+    pub fn load(&mut self, key: &ShadowKey, row: &[u8]) -> Result<Loaded, WireError> {
         let known = Loaded::decode(row)?.filter(|_| self.rows.is_some());
         let loaded = if let Some(loaded) = known {
             loaded
@@ -271,7 +280,7 @@ impl ShadowCache {
             let shadow = read_row(row)?;
             let loaded = Loaded::of(&shadow);
             if self.rows.is_none() {
-                self.keep(key.clone(), Arc::new(shadow), 0);
+                self.keep(key.clone(), (Arc::new(shadow), loaded.facts), 0);
             }
             loaded
         };
@@ -293,6 +302,20 @@ impl ShadowCache {
         self.trim();
         self.hot_max = hot_max;
         self.trim_at.0 = hot_max;
+        self.hot.shrink_to_fit();
+    }
+
+    /// Evicts the durable shadows that were not used for [`UNUSED_MS`].
+    pub fn evict_unused(&mut self, now_ms: u64) {
+        let (searched_ms, searched_turn) = self.searched;
+        if self.rows.is_none() || now_ms < searched_ms + UNUSED_MS {
+            return;
+        }
+        self.searched = (now_ms, self.turn);
+        let synced = self.synced;
+        let unused = self.hot.extract_if(|_, it| it.turn <= searched_turn && it.commit <= synced);
+        self.hot_bytes -= unused.map(|(_, hot)| hot.bytes).sum::<usize>();
+        self.hot.shrink_to_fit();
     }
 
     /// Evicts the least recently used durable shadows when there are too many.
@@ -326,9 +349,9 @@ impl ShadowCache {
             (self.hot_max.max(count + spare), self.hot_bytes_max.max(bytes + spare_bytes));
     }
 
-    fn keep(&mut self, key: ShadowKey, shadow: Arc<Shadow>, commit: u64) {
+    fn keep(&mut self, key: ShadowKey, (shadow, facts): (Arc<Shadow>, Facts), commit: u64) {
         let bytes = HOT_BYTES + shadow.memory_bytes() * 9 / 8;
-        let old = self.hot.insert(key, Hot { shadow, turn: self.turn, commit, bytes });
+        let old = self.hot.insert(key, Hot { shadow, facts, turn: self.turn, commit, bytes });
         self.hot_bytes = self.hot_bytes + bytes - old.map_or(0, |old| old.bytes);
     }
 
@@ -340,10 +363,12 @@ impl ShadowCache {
         self.index.len() * ENTRY_BYTES + 2 * self.name_bytes + self.hot_bytes
     }
 
-    fn note(&mut self, key: ShadowKey, facts: Facts) {
-        let name_bytes = bytes_of(&key);
-        let old = self.index.insert(key, facts);
-        self.name_bytes += if old.is_none() { name_bytes } else { 0 };
+    fn note(&mut self, key: &ShadowKey, facts: Facts) {
+        let old = self.index.get_mut(key).map(|known| std::mem::replace(known, facts));
+        if old.is_none() {
+            self.index.insert(key.clone(), facts);
+            self.name_bytes += bytes_of(key);
+        }
         self.existing += usize::from(facts.exists);
         self.existing -= usize::from(old.is_some_and(|old| old.exists));
     }

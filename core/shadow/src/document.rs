@@ -160,18 +160,19 @@ impl Shadow {
     }
 
     pub(crate) fn update_digest(&mut self) {
-        let mut hash = Sha256::new();
-        hash.update([u8::from(self.exists())]);
+        // One call of the hash costs less than six for each field.
+        let mut out = Writer(Vec::with_capacity(512));
+        out.byte(u8::from(self.exists()));
         for field in self.desired.fields().live().chain(self.reported.live()) {
             let value = field.value.as_deref().unwrap_or("");
-            hash.update((field.path.len() as u64).to_be_bytes());
-            hash.update((value.len() as u64).to_be_bytes());
-            hash.update(field.stamp.hlc.0.to_be_bytes());
-            hash.update(field.stamp.node.to_be_bytes());
-            hash.update(field.path.as_bytes());
-            hash.update(value.as_bytes());
+            out.u64(field.path.len() as u64);
+            out.u64(value.len() as u64);
+            out.u64(field.stamp.hlc.0);
+            out.u64(field.stamp.node);
+            out.fixed(field.path.as_bytes());
+            out.fixed(value.as_bytes());
         }
-        self.digest.copy_from_slice(&hash.finalize()[..8]);
+        self.digest.copy_from_slice(&Sha256::digest(&out.0)[..8]);
     }
 
     /// Whether the state has at most `bytes_max` bytes, without creating its JSON.

@@ -27,6 +27,7 @@ impl ShadowService {
         if self.sweep_at_ms.is_none_or(|at| at <= now.mono_ms) {
             self.sweep_at_ms = Some(now.mono_ms + self.config.limits.sweep_every_ms);
             self.sweep(now);
+            self.shadows.evict_unused(now.mono_ms);
             self.report_positions();
         }
         self.finish();

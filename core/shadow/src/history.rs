@@ -2,13 +2,21 @@
 //!
 //! It influences no decision. Its rows are committed with the write they describe.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod log;
+mod record;
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use outpost_model::{Hlc, NodeId, Now};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::log::ROW_BLOCK;
+use self::log::{Log, Row};
+pub(crate) use self::record::{Changed, Record};
 use crate::cleared::Loss;
 use crate::document::Shadow;
+use crate::earlier::history::read_entry;
 use crate::fields::{Field, SEPARATOR};
 use crate::key::ShadowKey;
 use crate::section::Section;
@@ -29,8 +37,6 @@ const TRIMMED_AT_ONCE: usize = 1_024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    thing: String,
-    name: Option<String>,
     /// Milliseconds since 1970 by this node.
     pub at_ms: u64,
     /// The resulting version.
@@ -77,102 +83,64 @@ pub struct Change {
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    entries: BTreeMap<u64, Entry>,
-    of: BTreeMap<ShadowKey, VecDeque<u64>>,
-    next: u64,
-    /// The memory of the entries.
-    bytes: usize,
+    log: Log,
+    /// The keys of an earlier release's rows, whose entries the log has now.
+    migrated: Vec<Vec<u8>>,
     /// The client whose request is being decided.
     pub asking: Option<String>,
 }
 
-/// A sequence number and its row; `None`: delete it.
-type Row = (u64, Option<Vec<u8>>);
-
 impl History {
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.log.memory_bytes()
     }
 
-    pub fn load(&mut self, seq: &[u8], row: &[u8]) -> Result<(), WireError> {
-        let seq = seq.try_into().map_err(|_| WireError::Range("place in the history"))?;
-        let seq = u64::from_be_bytes(seq);
-        let entry: Entry =
-            serde_json::from_slice(row).map_err(|_| WireError::Range("entry of the history"))?;
-        self.next = self.next.max(seq + 1);
-        self.of.entry(entry.key()).or_default().push_back(seq);
-        self.bytes += entry.memory_bytes();
-        self.entries.insert(seq, entry);
+    pub fn load_block(&mut self, block: &[u8], row: &[u8]) -> Result<(), WireError> {
+        self.log.load(block, row, |body| Record::decode(body).is_ok())
+    }
+
+    pub fn load_earlier(&mut self, row_key: &[u8], row: &[u8]) -> Result<(), WireError> {
+        let (key, body) = read_entry(row)?;
+        self.log.add(&key, &body, usize::MAX, usize::MAX);
+        self.migrated.push(row_key.to_vec());
         Ok(())
     }
 
-    /// Adds an entry and drops the oldest ones, of its shadow or of all. Returns the rows to write.
-    fn add(&mut self, entry: Entry, each_max: usize, all_max: usize) -> Vec<Row> {
-        let seq = self.next;
-        let key = entry.key();
-        self.next += 1;
-        let mut rows = vec![(seq, Some(to_row(&entry)))];
-        self.bytes += entry.memory_bytes();
-        self.entries.insert(seq, entry);
-        let seqs = self.of.entry(key).or_default();
-        seqs.push_back(seq);
-        let too_many = seqs.len().saturating_sub(each_max);
-        let mut gone: Vec<u64> = seqs.iter().take(too_many).copied().collect();
-        let too_many = self.entries.len().saturating_sub(gone.len() + all_max);
-        gone.extend(
-            self.entries
-                .keys()
-                .filter(|p| !gone.contains(p))
-                .take(too_many)
-                .copied()
-                .collect::<Vec<_>>(),
-        );
-        for seq in gone {
-            self.remove(seq);
-            rows.push((seq, None));
-        }
-        rows
+    /// The next row to write. All of them belong into one commit.
+    pub fn poll_row(&mut self) -> Option<Row> {
+        self.log.poll_row().or_else(|| Some((self.migrated.pop()?, None)))
     }
 
-    fn remove(&mut self, seq: u64) {
-        let Some(entry) = self.entries.remove(&seq) else { return };
-        self.bytes -= entry.memory_bytes();
-        let key = entry.key();
-        if let Some(seqs) = self.of.get_mut(&key) {
-            seqs.retain(|other| *other != seq);
-            if seqs.is_empty() {
-                self.of.remove(&key);
-            }
-        }
-    }
-
-    pub fn entries_of<'a>(&'a self, key: &ShadowKey) -> impl Iterator<Item = &'a Entry> {
-        let seqs = self.of.get(key).into_iter().flat_map(|seqs| seqs.iter().rev());
-        seqs.filter_map(|seq| self.entries.get(seq))
+    /// Newest first.
+    pub fn entries_of<'a>(&'a self, key: &ShadowKey) -> impl Iterator<Item = Entry> + use<'a> {
+        let records = self.log.bodies_of(key).filter_map(|(_, body)| Record::decode(body).ok());
+        records.map(Record::into_entry)
     }
 
     /// Adds the client's name later: the home's answer arrived after the change.
-    fn name_client(&mut self, key: &ShadowKey, version: u64, client: &str) -> Option<Row> {
-        let seqs = self.of.get(key)?;
-        let fits = |entry: &Entry| entry.version == version && entry.client.is_none();
-        let seq = seqs.iter().rev().find(|seq| self.entries.get(seq).is_some_and(fits))?;
-        let entry = self.entries.get_mut(seq)?;
-        entry.client = Some(client.to_owned());
-        Some((*seq, Some(to_row(entry))))
+    fn name_client(&mut self, key: &ShadowKey, version: u64, client: &str) {
+        let named = self.log.bodies_of(key).find_map(|(number, body)| {
+            let record = Record::decode(body).ok()?;
+            let fits = record.version == version && record.client.is_none();
+            fits.then(|| (number, Record { client: Some(client), ..record }.encode()))
+        });
+        if let Some((number, body)) = named {
+            self.log.replace(key, number, &body);
+        }
     }
 }
 
 impl ShadowService {
     /// The history of a shadow on this node, newest first.
     pub fn history(&self, key: &ShadowKey, limit: usize) -> Vec<Entry> {
-        self.history.entries_of(key).take(limit).cloned().collect()
+        self.history.entries_of(key).take(limit).collect()
     }
 
     /// Records a write of a client of this node, or of the node `from`.
     pub(crate) fn remember_write(
         &mut self,
         key: &ShadowKey,
-        shadow: &Shadow,
+        (before, shadow): (&Shadow, &Shadow),
         from: Option<NodeId>,
         partitioned: bool,
     ) {
@@ -185,12 +153,13 @@ impl ShadowService {
             (true, false) => What::Written,
         };
         let stamp = shadow.touched.max(shadow.deleted);
-        let at = stamp.hlc;
-        let before = self.shadows.get(key).unwrap_or_default();
-        let changes = changes(&before, shadow, (at, &node_of(stamp)));
+        let changes = changes(before, shadow, (stamp.hlc, Some(NodeId(stamp.node))));
         let from = from.filter(|node| *node != self.config.node);
-        let client = self.history.asking.clone().filter(|_| from.is_none());
-        self.remember(key, shadow.version, what, at, client, from, changes);
+        let asking = self.history.asking.take();
+        let client = asking.as_deref().filter(|_| from.is_none());
+        let (at_ms, version) = (stamp.hlc.ms(), shadow.version);
+        self.remember(key, Record { at_ms, version, what, client, from, changes, left_out: 0 });
+        self.history.asking = asking;
     }
 
     /// Records the changed values and the new conflicts of a merge. Call this before the shadow is stored.
@@ -209,11 +178,13 @@ impl ShadowService {
         let last = shadow.touched.max(shadow.deleted);
         let is_one_write =
             shadow.version == before.version + 1 && last > before.touched.max(before.deleted);
-        let (removed_at, by) =
-            if is_one_write { (last.hlc, node_of(last)) } else { (at, UNKNOWN_NODE.to_owned()) };
-        let changes = changes(&before, shadow, (removed_at, &by));
-        self.remember(key, shadow.version, What::Merged, at, None, Some(from), changes);
-        self.remember(key, shadow.version, What::Kept, at, None, Some(from), kept(&before, shadow));
+        let removal = if is_one_write { (last.hlc, Some(NodeId(last.node))) } else { (at, None) };
+        let merged = (What::Merged, changes(&before, shadow, removal));
+        for (what, changes) in [merged, (What::Kept, kept(&before, shadow))] {
+            let (at_ms, version, from) = (at.ms(), shadow.version, Some(from));
+            let record = Record { at_ms, version, what, client: None, from, changes, left_out: 0 };
+            self.remember(key, record);
+        }
     }
 
     /// A home accepted a request of this node's client; the change arrived before the answer.
@@ -224,152 +195,107 @@ impl ShadowService {
             version: u64,
         }
         let Ok(Answer { version }) = serde_json::from_slice(answer) else { return };
-        if let Some(row) = self.history.name_client(key, version, client) {
-            self.save_history(vec![row]);
-        }
+        self.history.name_client(key, version, client);
     }
 
-    #[allow(clippy::too_many_arguments, reason = "the fields of an entry")]
-    fn remember(
-        &mut self,
-        key: &ShadowKey,
-        version: u64,
-        what: What,
-        at: Hlc,
-        client: Option<String>,
-        from: Option<NodeId>,
-        mut changes: Vec<Change>,
-    ) {
-        let limits = &self.config.limits;
-        let each_max = limits.history_each_max.max(1);
-        let all_max = limits.history_max;
-        if all_max == 0 || (changes.is_empty() && what != What::Deleted) {
+    fn remember(&mut self, key: &ShadowKey, mut record: Record<'_>) {
+        if record.changes.is_empty() && record.what != What::Deleted {
             return;
         }
-        let left_out = changes.len().saturating_sub(CHANGES_SHOWN_MAX);
-        changes.truncate(CHANGES_SHOWN_MAX);
-        changes.shrink_to_fit();
-        let entry = Entry {
-            thing: key.thing.clone(),
-            name: key.name.clone(),
-            at_ms: at.ms(),
-            version,
-            what,
-            client,
-            from: from.map(|node| node.to_string()),
-            changes,
-            left_out,
-        };
-        let rows = self.history.add(entry, each_max, all_max);
-        self.save_history(rows);
+        record.left_out = record.changes.len().saturating_sub(CHANGES_SHOWN_MAX);
+        record.changes.truncate(CHANGES_SHOWN_MAX);
+        let limits = &self.config.limits;
+        let each_max = limits.history_each_max.max(1);
+        self.history.log.add(key, &record.encode(), each_max, limits.history_max);
     }
 
     /// Applies a lowered limit to existing entries, a part at a time.
     pub(crate) fn trim_history(&mut self) {
-        let too_many = self.too_much_history().min(TRIMMED_AT_ONCE);
-        let gone: Vec<u64> = self.history.entries.keys().take(too_many).copied().collect();
-        gone.iter().for_each(|seq| self.history.remove(*seq));
-        self.save_history(gone.into_iter().map(|seq| (seq, None)).collect());
+        self.history.log.drop_oldest(self.too_much_history().min(TRIMMED_AT_ONCE));
     }
 
     /// Deletes all entries of a shadow.
     pub(crate) fn forget_history(&mut self, key: &ShadowKey) {
-        let gone = self.history.of.remove(key).unwrap_or_default();
-        gone.iter().for_each(|seq| self.history.remove(*seq));
-        self.save_history(gone.into_iter().map(|seq| (seq, None)).collect());
+        self.history.log.forget(key);
     }
 
     /// Number of entries above the limits.
     pub(crate) fn too_much_history(&self) -> usize {
-        let count = self.history.entries.len();
+        let count = self.history.log.len();
         let limits = &self.config.limits;
         let for_memory =
-            if self.history.bytes > limits.cache_bytes { count.div_ceil(16) } else { 0 };
+            if self.history.bytes() > limits.cache_bytes { count.div_ceil(16) } else { 0 };
         count.saturating_sub(limits.history_max).max(for_memory)
-    }
-
-    fn save_history(&mut self, rows: Vec<Row>) {
-        for (seq, row) in rows {
-            self.save_row([&[crate::service::ROW_HISTORY], &seq.to_be_bytes()[..]].concat(), row);
-        }
-    }
-}
-
-impl Entry {
-    /// Without the name of the client, which may be added later.
-    fn memory_bytes(&self) -> usize {
-        let change = |it: &Change| {
-            let texts = it.path.iter().chain(&it.value).chain(&it.replaced).chain([&it.node]);
-            size_of::<Change>() + texts.map(|text| size_of::<String>() + text.len()).sum::<usize>()
-        };
-        2 * (size_of::<Self>() + self.thing.len()) + self.changes.iter().map(change).sum::<usize>()
-    }
-
-    fn key(&self) -> ShadowKey {
-        ShadowKey { thing: self.thing.clone(), name: self.name.clone() }
     }
 }
 
 /// The visible values that differ. The last argument has the time and the node of removals.
-fn changes(before: &Shadow, after: &Shadow, (at, node): (Hlc, &str)) -> Vec<Change> {
+fn changes<'a>(
+    before: &'a Shadow,
+    after: &'a Shadow,
+    (at, node): (Hlc, Option<NodeId>),
+) -> Vec<Changed<'a>> {
     let mut all = Vec::new();
     for (before, after) in before.sections().into_iter().zip(after.sections()) {
         let lost = after.conflicts().filter(|(_, loser)| before.shows(&loser.path, loser.stamp));
         let in_conflict: BTreeSet<&str> = lost.flat_map(|(a, b)| [&*a.path, &*b.path]).collect();
-        let change = |field: &Field| change(field, in_conflict.contains(&*field.path));
+        let change = |field: &'a Field| change(field, in_conflict.contains(&*field.path));
+        // Both sections are sorted by path.
+        let mut earlier = before.live().peekable();
+        let mut gone = Vec::new();
         for field in after.live() {
-            let old = before.get(&field.path).and_then(|old| old.value.as_deref());
+            gone.extend(std::iter::from_fn(|| earlier.next_if(|old| old.path < field.path)));
+            let old = earlier.next_if(|old| old.path == field.path);
+            let old = old.and_then(|old| old.value.as_deref());
             if old != field.value.as_deref() {
-                all.push(Change { replaced: old.map(cut), ..change(field) });
+                all.push(Changed { replaced: old.map(shortened), ..change(field) });
             }
         }
-        all.extend(before.live().filter(|old| after.get(&old.path).is_none()).map(|old| {
-            let replaced = old.value.as_deref().map(cut);
-            let node = node.to_owned();
-            Change { value: None, replaced, written_ms: at.ms(), node, ..change(old) }
+        all.extend(gone.into_iter().chain(earlier).map(|old| {
+            let replaced = old.value.as_deref().map(shortened);
+            Changed { value: None, replaced, written_ms: at.ms(), node, ..change(old) }
         }));
     }
     all
 }
 
 /// The values that hold against a rival which has just arrived.
-fn kept(before: &Shadow, after: &Shadow) -> Vec<Change> {
-    let of_section = |(before, after): (&Section, &Section)| {
+fn kept<'a>(before: &'a Shadow, after: &'a Shadow) -> Vec<Changed<'a>> {
+    let of_section = |(before, after): (&'a Section, &'a Section)| {
         let new = after.conflicts().filter(|(_, loser)| !before.holds(loser));
-        new.map(|(winner, loser)| Change {
-            replaced: loser.value.as_deref().map(cut),
+        new.map(|(winner, loser)| Changed {
+            replaced: loser.value.as_deref().map(shortened),
             ..change(winner, true)
         })
-        .collect::<Vec<_>>()
     };
     let held = before.sections().into_iter().zip(after.sections()).flat_map(of_section);
     held.chain(kept_cleared(before, after)).collect()
 }
 
 /// The cleared values that have just won against an older one.
-fn kept_cleared(before: &Shadow, after: &Shadow) -> Vec<Change> {
+fn kept_cleared<'a>(before: &'a Shadow, after: &'a Shadow) -> Vec<Changed<'a>> {
     let known: BTreeSet<_> = before.losses().into_iter().map(|loss| loss.loser).collect();
     let new = after.losses().into_iter().filter(|loss| !known.contains(&loss.loser));
     new.filter_map(|Loss { winner, loser }| {
         let winner = winner?;
-        Some(Change {
-            path: aws_name(winner.path),
-            value: winner.text,
+        Some(Changed {
+            path: winner.path.into(),
+            value: winner.text.map(Into::into),
             written_ms: winner.stamp.hlc.ms(),
-            node: node_of(winner.stamp),
-            replaced: loser.text,
+            node: Some(NodeId(winner.stamp.node)),
+            replaced: loser.text.map(Into::into),
             conflict: true,
         })
     })
     .collect()
 }
 
-fn change(field: &Field, conflict: bool) -> Change {
-    Change {
-        path: aws_name(&field.path),
-        value: field.value.as_deref().map(cut),
+fn change(field: &Field, conflict: bool) -> Changed<'_> {
+    Changed {
+        path: Cow::Borrowed(&field.path),
+        value: field.value.as_deref().map(shortened),
         written_ms: field.stamp.hlc.ms(),
-        node: node_of(field.stamp),
+        node: Some(NodeId(field.stamp.node)),
         replaced: None,
         conflict,
     }
@@ -387,12 +313,12 @@ pub(crate) fn node_of(stamp: Stamp) -> String {
 }
 
 pub(crate) fn cut(text: &str) -> String {
-    if text.len() <= VALUE_SHOWN_BYTES_MAX {
-        return text.to_owned();
-    }
-    format!("{}…", &text[..text.floor_char_boundary(VALUE_SHOWN_BYTES_MAX)])
+    shortened(text).into_owned()
 }
 
-fn to_row(entry: &Entry) -> Vec<u8> {
-    serde_json::to_vec(entry).expect("texts and numbers are JSON")
+fn shortened(text: &str) -> Cow<'_, str> {
+    if text.len() <= VALUE_SHOWN_BYTES_MAX {
+        return text.into();
+    }
+    format!("{}…", &text[..text.floor_char_boundary(VALUE_SHOWN_BYTES_MAX)]).into()
 }

@@ -87,8 +87,8 @@ impl ShadowKey {
     /// A topic of this shadow, for example `topic("update/accepted")`.
     pub fn topic(&self, tail: &str) -> String {
         match &self.name {
-            None => format!("$aws/things/{}/shadow/{tail}", self.thing),
-            Some(name) => format!("$aws/things/{}/shadow/name/{name}/{tail}", self.thing),
+            None => ["$aws/things/", &self.thing, "/shadow/", tail].concat(),
+            Some(name) => ["$aws/things/", &self.thing, "/shadow/name/", name, "/", tail].concat(),
         }
     }
 

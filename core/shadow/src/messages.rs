@@ -164,7 +164,8 @@ fn write_object(out: &mut Vec<u8>, members: impl FnOnce(&mut Object<'_>)) {
 
 /// Nests live fields by their paths. Two neighbours share the objects of the keys with which both paths begin.
 fn write_tree<'a>(out: &mut Vec<u8>, fields: impl Iterator<Item = &'a Field>, content: Content) {
-    let keys = |path: &'a str| path.split(SEPARATOR).skip(1);
+    // A search for one `char` has a set-up that costs more than these short paths.
+    let keys = |path: &'a str| path.split([SEPARATOR]).skip(1);
     let mut last = None;
     let mut open = 0_usize;
     for field in fields {

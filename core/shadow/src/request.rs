@@ -71,7 +71,7 @@ pub struct Update {
 pub fn parse_update(payload: &[u8], limits: &Limits) -> Result<Update, Refused> {
     check_length(payload, limits)?;
     let (fields, token) = parse_object(payload)?;
-    check_update(&fields, limits).map_err(|reject| (reject, token.clone())).map(|mut update| {
+    check_update(fields, limits).map_err(|reject| (reject, token.clone())).map(|mut update| {
         update.token = token;
         update
     })
@@ -140,18 +140,18 @@ fn parse_version(fields: &Object) -> Result<Option<u64>, Reject> {
     }
 }
 
-fn check_update(fields: &Object, limits: &Limits) -> Result<Update, Reject> {
+fn check_update(mut fields: Object, limits: &Limits) -> Result<Update, Reject> {
     let state =
-        fields.get("state").ok_or_else(|| Reject::new(400, "Missing required node: state"))?;
+        fields.remove("state").ok_or_else(|| Reject::new(400, "Missing required node: state"))?;
     let mut update = Update {
         state: Value::Null,
-        version: parse_version(fields)?,
+        version: parse_version(&fields)?,
         token: None,
         desired: vec![],
         reported: vec![],
         emptied: vec![],
     };
-    let sections = match state {
+    let mut sections = match state {
         Value::Null => {
             update.desired.push(("d".to_owned(), None));
             update.reported.push(("r".to_owned(), None));
@@ -160,12 +160,11 @@ fn check_update(fields: &Object, limits: &Limits) -> Result<Update, Reject> {
         Value::Object(sections) => sections,
         _ => return Err(Reject::new(400, "State node must be an object")),
     };
-    let mut kept = Object::new();
-    for (name, section) in sections {
+    sections.remove("delta");
+    for (name, section) in &sections {
         let (root, word, writes) = match name.as_str() {
             "desired" => ("d", "Desired", &mut update.desired),
             "reported" => ("r", "Reported", &mut update.reported),
-            "delta" => continue,
             _ => return Err(Reject::new(400, "State contains an invalid node")),
         };
         if !section.is_object() && !section.is_null() {
@@ -179,9 +178,8 @@ fn check_update(fields: &Object, limits: &Limits) -> Result<Update, Reject> {
             return Err(Reject::new(400, message).at_limit("limits.shadow_depth_max"));
         }
         collect_writes(root.to_owned(), section, writes, &mut update.emptied)?;
-        kept.insert(name.clone(), section.clone());
     }
-    update.state = Value::Object(kept);
+    update.state = Value::Object(sections);
     Ok(update)
 }
 
@@ -208,7 +206,11 @@ fn collect_writes(
                 if key.contains(SEPARATOR) {
                     return Err(Reject::new(400, "State contains an invalid node"));
                 }
-                collect_writes(format!("{path}{SEPARATOR}{key}"), value, writes, emptied)?;
+                let mut below = String::with_capacity(path.len() + 1 + key.len());
+                below.push_str(&path);
+                below.push(SEPARATOR);
+                below.push_str(key);
+                collect_writes(below, value, writes, emptied)?;
             }
         }
         Value::Array(items) if items.iter().any(holds_null) => {

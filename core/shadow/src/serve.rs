@@ -369,7 +369,7 @@ impl ShadowService {
             Standing::Decider(node) => Some(node),
             Standing::Partitioned => None,
         };
-        self.remember_write(key, &shadow, from, partitioned);
+        self.remember_write(key, (&before, &shadow), from, partitioned);
         let event = Event::Written { key: key.clone(), version: shadow.version, partitioned };
         self.then.push(Output::Event(event));
         self.install(key.clone(), shadow);
@@ -439,7 +439,7 @@ impl ShadowService {
     ) {
         self.then.push(Output::Reply { id, status, body: body.clone() });
         let outcome = if status == 200 { "accepted" } else { "rejected" };
-        self.publish(key, &format!("{}/{outcome}", kind.word()), body);
+        self.publish(key, &[kind.word(), "/", outcome].concat(), body);
     }
 
     pub(crate) fn publish(&mut self, key: &ShadowKey, tail: &str, payload: Vec<u8>) {

@@ -16,12 +16,13 @@ use sha2::{Digest, Sha256};
 use crate::cache::{ShadowCache, ShadowRows, read_row, read_row_key, row_key};
 use crate::change_log_numbers::ChangeLog;
 use crate::document::Shadow;
+use crate::earlier::history::ROW_ENTRY;
 use crate::event::Event;
 use crate::fetch::Fetch;
 pub use crate::figures::ShadowStats;
 use crate::first_sync::{FirstSync, ROW_FIRST_SYNC};
 use crate::foreign::Foreign;
-use crate::history::History;
+use crate::history::{History, ROW_BLOCK};
 use crate::home::Home;
 use crate::idle_exchange::IdleExchanges;
 use crate::key::ShadowKey;
@@ -68,7 +69,7 @@ pub struct Limits {
     /// Changes in a desired document before a write starts a new epoch. Lower: a rebase (0.2 ms) and a new base on
     /// the wire more often; higher: larger documents that load more slowly.
     pub rebase_changes: usize,
-    /// History entries of all shadows; 0: no history. Each takes some 300 bytes, in memory and on disk.
+    /// History entries of all shadows; 0: no history. Each takes some 300 bytes in memory, and 80 on disk.
     pub history_max: usize,
     /// History entries of one shadow; the oldest are dropped first. Higher: one busy shadow displaces others.
     pub history_each_max: usize,
@@ -261,7 +262,6 @@ pub struct ShadowService {
 pub const ROWS_OF_PEERS: [u8; 3] = [ROW_PEER, ROW_FORGOTTEN, ROW_LEAF];
 
 const ROW_PEER: u8 = b'p';
-pub(crate) const ROW_HISTORY: u8 = b'h';
 pub(crate) const ROW_FORGOTTEN: u8 = b'f';
 const ROW_OWN: &[u8] = b"own";
 
@@ -386,14 +386,15 @@ impl ShadowService {
             Some((&kind @ (ROW_HUB | ROW_LEAF | ROW_CURSORS), id)) => {
                 self.load_site_row(kind, id, value)?;
             }
-            Some((&ROW_HISTORY, seq)) => self.history.load(seq, value)?,
+            Some((&ROW_BLOCK, block)) => self.history.load_block(block, value)?,
+            Some((&ROW_ENTRY, _)) => self.history.load_earlier(key, value)?,
             _ => return Err(WireError::Range("row key")),
         }
         Ok(())
     }
 
     fn load_shadow(&mut self, key: ShadowKey, row: &[u8]) -> Result<(), WireError> {
-        let loaded = self.shadows.load(key.clone(), row)?;
+        let loaded = self.shadows.load(&key, row)?;
         let policies = &self.config.rules.policies;
         let may_end = loaded.marks && !policies.is_empty();
         if may_end && read_row(row)?.override_ends_ms(&key.thing, policies).is_some() {
@@ -496,11 +497,9 @@ impl ShadowService {
     pub(crate) fn install_copy(&mut self, key: ShadowKey, shadow: Shadow) {
         self.change_log.head = self.change_log.head.max(shadow.seq);
         let old = self.shadows.facts(&key).map(|old| old.seq);
-        if let Some(old) = old {
-            self.change_log.seqs.remove(&old);
-        }
+        let listed = old.and_then(|old| self.change_log.seqs.remove(&old)).filter(|it| *it == key);
         self.sites.note_moved(self.config.node, &key, old, Some(shadow.seq));
-        self.change_log.seqs.insert(shadow.seq, key.clone());
+        self.change_log.seqs.insert(shadow.seq, listed.unwrap_or_else(|| key.clone()));
         self.install_in_place(key, shadow);
     }
 
@@ -576,6 +575,7 @@ impl ShadowService {
         }
         let last = std::mem::take(&mut self.last);
         self.then.extend(last);
+        self.dirty.extend(std::iter::from_fn(|| self.history.poll_row()));
         if self.dirty.is_empty() && self.then.is_empty() {
             return;
         }

@@ -73,7 +73,8 @@ impl ShadowService {
                 node: node_of(loser.stamp),
             });
         }
-        let changes = self.history.entries_of(key).flat_map(|entry| &entry.changes);
+        let entries: Vec<Entry> = self.history.entries_of(key).collect();
+        let changes = entries.iter().flat_map(|entry| &entry.changes);
         for removal in changes.filter(|change| change.value.is_none() && !change.conflict) {
             let written_ms = removal.written_ms;
             let node = removal.node.clone();
@@ -93,7 +94,7 @@ impl ShadowService {
         reasons.sort_by(|a, b| a.path.cmp(&b.path));
         for Reason { path, history, .. } in &mut reasons {
             let has_path = |entry: &&Entry| entry.changes.iter().any(|change| change.path == *path);
-            *history = self.history.entries_of(key).filter(has_path).cloned().collect();
+            *history = entries.iter().filter(has_path).cloned().collect();
         }
         reasons
     }

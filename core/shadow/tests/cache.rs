@@ -195,16 +195,16 @@ fn large_shadows_and_their_history_stay_within_their_memory() {
     let limits = Limits { cache_bytes: BYTES, history_max: 4_096, ..limits(1_000) };
     let mut net = Net::new(1, &limits);
     let keys: serde_json::Map<_, _> = (0..500).map(|n| (format!("k{n}"), json!(n))).collect();
-    for n in 0..100 {
+    for n in 0..300 {
         net.update(0, &device(n), &json!({"state": {"reported": keys}}));
         net.settle();
         let now = net.now(0);
         net.nodes[0].service.handle_tick(now);
         let stats = net.nodes[0].service.stats();
-        assert!(stats.bytes < 2 * BYTES + 100_000, "{n}: {stats:?}");
+        assert!(stats.bytes < 2 * BYTES + 170_000, "{n}: {stats:?}");
     }
     assert!((2..4).contains(&hot(&net)), "{} shadows of some 58 KB", hot(&net));
     let history = |n| net.nodes[0].service.history(&device(n), 1).len();
-    assert_eq!([history(0), history(99)], [0, 1]);
+    assert_eq!([history(0), history(299)], [0, 1]);
     assert_eq!(net.state(0, &device(0)).0["reported"]["k499"], 499);
 }

@@ -118,11 +118,11 @@ fn the_history_is_bounded_for_each_shadow_and_for_all_also_on_disk() {
             write(&mut net, 0, "app", &ShadowKey::classic(thing), &body);
         }
     }
-    let rows = |net: &Net| net.nodes[0].disk.rows().keys().filter(|key| key[0] == b'h').count();
+    let rows = |net: &Net| net.nodes[0].disk.rows().keys().filter(|key| key[0] == b'H').count();
     let count =
         |net: &Net, thing| net.nodes[0].service.history(&ShadowKey::classic(thing), 100).len();
     let all: usize = ["a", "b", "c", "d", "e", "f"].iter().map(|thing| count(&net, thing)).sum();
-    assert_eq!((all, rows(&net)), (20, 20));
+    assert_eq!((all, rows(&net)), (20, 2), "blocks of 16");
     for round in 100..140 {
         let body = json!({"state": {"reported": {"n": round}}});
         write(&mut net, 0, "app", &ShadowKey::classic("a"), &body);
@@ -130,7 +130,7 @@ fn the_history_is_bounded_for_each_shadow_and_for_all_also_on_disk() {
     assert_eq!(count(&net, "a"), 5);
     assert!(count(&net, "f") > 0, "a busy shadow does not crowd the others out");
     net.crash(0);
-    assert_eq!((count(&net, "a"), rows(&net) <= 20), (5, true));
+    assert_eq!((count(&net, "a"), rows(&net) <= 4), (5, true));
     let newest = &net.nodes[0].service.history(&ShadowKey::classic("a"), 1)[0];
     assert_eq!(newest.changes[0].value.as_deref(), Some("139"));
 }
@@ -147,8 +147,8 @@ fn a_limit_that_was_lowered_holds_for_what_is_on_disk() {
         net.crash(0);
         net.tick(0);
         net.settle();
-        let rows = net.nodes[0].disk.rows().keys().filter(|key| key[0] == b'h').count();
-        assert_eq!((net.nodes[0].service.history(&key, 100).len(), rows), (left, left));
+        let rows = net.nodes[0].disk.rows().keys().filter(|key| key[0] == b'H').count();
+        assert_eq!((net.nodes[0].service.history(&key, 100).len(), rows), (left, left.min(1)));
     }
 }
 
@@ -158,7 +158,7 @@ fn without_room_nothing_is_remembered_and_nothing_written() {
     let key = ShadowKey::classic("lamp");
     write(&mut net, 0, "app", &key, &json!({"state": {"desired": {"a": 1}}}));
     assert!(net.nodes[0].service.history(&key, 10).is_empty());
-    assert!(!net.nodes[0].disk.rows().keys().any(|key| key[0] == b'h'));
+    assert!(!net.nodes[0].disk.rows().keys().any(|key| key[0] == b'H'));
     let why = net.nodes[0].service.why(&key, &[], 10);
     assert_eq!((why.len(), why[0].value.as_deref()), (1, Some("1")), "the stamp still tells");
 }
@@ -198,4 +198,31 @@ fn a_conflict_is_the_same_at_every_node_until_its_key_is_written_again() {
     desire(&mut net, 0, json!(null));
     let removed = why(&net, 1);
     assert_eq!((removed.value, removed.node), (None, net.nodes[0].id.to_string()));
+}
+
+#[test]
+fn the_entries_of_release_0_3_move_into_blocks() {
+    let row = json!({"thing": "lamp", "name": null, "at_ms": 9, "version": 2, "what": "merged", "client": "app",
+        "from": "00000000000000a7", "left_out": 1, "changes": [
+            {"path": ["desired", "a", "x"], "value": "1", "written_ms": 8, "node": "00000000000000a7", "replaced": null, "conflict": true},
+            {"path": ["reported", "b"], "value": null, "written_ms": 9, "node": "unknown", "replaced": "2", "conflict": false}]});
+    let expected: outpost_shadow::Entry = serde_json::from_value(row.clone()).unwrap();
+    let mut net = Net::new(1, &limits(100, 10));
+    let key = ShadowKey::classic("lamp");
+    let row_key = b"h\0\0\0\0\0\0\0\x05".to_vec();
+    net.nodes[0].service.load_row(&row_key, row.to_string().as_bytes()).unwrap();
+    let now = net.now(0);
+    net.nodes[0].service.handle_tick(now);
+    let effects = std::iter::from_fn(|| net.nodes[0].service.poll_effect());
+    let rows = effects.flat_map(|effect| match effect {
+        outpost_shadow::Effect::Commit { rows, .. } => rows,
+        outpost_shadow::Effect::Now(_) => Vec::new(),
+    });
+    let rows: Vec<_> = rows.collect();
+    assert!(rows.contains(&(row_key, None)), "the old row is deleted");
+    let mut again = Net::new(1, &limits(100, 10));
+    for (row_key, row) in rows.iter().filter(|(key, _)| key[0] == b'H') {
+        again.nodes[0].service.load_row(row_key, row.as_ref().unwrap()).unwrap();
+    }
+    assert_eq!(again.nodes[0].service.history(&key, 10), [expected]);
 }

@@ -1,7 +1,8 @@
 //! The shadows that have changed, and a short look at shadows, for one reader in the process.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
+use hashbrown::HashMap;
 use outpost_shadow::{ShadowKey, ShadowService};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -10,9 +11,16 @@ use tokio::sync::Notify;
 /// Each changed shadow once, so `limits.shadows_max` bounds them.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// With the time at which a client of this node has written `reported`, on the monotonic clock.
-    keys: Mutex<BTreeMap<ShadowKey, Option<u64>>>,
+    waiting: Mutex<Waiting>,
     wake: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    /// In the order of their first changes.
+    keys: VecDeque<ShadowKey>,
+    /// The time at which a client of this node has written `reported`, on the monotonic clock.
+    reported_ms: HashMap<ShadowKey, Option<u64>>,
 }
 
 /// The shadows of a look.
@@ -35,26 +43,38 @@ pub struct Glance {
 
 impl Changes {
     pub fn add(&self, key: ShadowKey, reported_ms: Option<u64>) {
-        let mut keys = self.keys.lock();
-        if keys.is_empty() {
+        let mut waiting = self.waiting.lock();
+        if let Some(known) = waiting.reported_ms.get_mut(&key) {
+            *known = reported_ms.or(*known);
+            return;
+        }
+        if waiting.keys.is_empty() {
             self.wake.notify_one();
         }
-        let known = keys.entry(key).or_default();
-        *known = reported_ms.or(*known);
+        waiting.keys.push_back(key.clone());
+        waiting.reported_ms.insert(key, reported_ms);
     }
 
     /// Waits for changes, and takes up to `limit` of them.
     pub async fn take(&self, limit: usize) -> Vec<(ShadowKey, Option<u64>)> {
         loop {
-            let taken: Vec<_> = {
-                let mut keys = self.keys.lock();
-                std::iter::from_fn(|| keys.pop_first()).take(limit).collect()
-            };
+            let taken = self.waiting.lock().take(limit);
             if !taken.is_empty() {
                 return taken;
             }
             self.wake.notified().await;
         }
+    }
+}
+
+impl Waiting {
+    fn take(&mut self, limit: usize) -> Vec<(ShadowKey, Option<u64>)> {
+        let keys = self.keys.drain(..limit.min(self.keys.len()));
+        let taken = keys.filter_map(|key| self.reported_ms.remove_entry(&key)).collect();
+        if self.keys.is_empty() {
+            *self = Self::default();
+        }
+        taken
     }
 }
 

@@ -8,8 +8,9 @@
 //! - A request that drops a register leaves a tombstone with the register's own stamp.
 //!
 //! ```text
-//!  registers: these rules      rows: the stored formats
+//!  registers: these rules      rows: the stored formats      history: its rows
 //! ```
 
+pub(crate) mod history;
 mod registers;
 mod rows;

@@ -21,10 +21,17 @@ impl ShadowService {
     /// Sets the leaves of all hubs, at a member. A leaf whose hub or `things` have changed counts as down, and its next link
     /// compares the share again. A leaf that is gone counts as forgotten.
     pub fn set_leaves(&mut self, leaves: &[LeafShare], now: Now) {
-        self.mono_ms = now.mono_ms;
         let listed: BTreeSet<NodeId> = leaves.iter().map(|one| one.leaf).collect();
         let known = self.sites.leaves.keys().copied();
-        for leaf in known.filter(|leaf| !listed.contains(leaf)).collect::<Vec<_>>() {
+        let gone: Vec<_> = known.filter(|leaf| !listed.contains(leaf)).collect();
+        self.change_leaves(leaves, &gone, now);
+    }
+
+    /// Like [`ShadowService::set_leaves`], but the leaves that neither list has stay as they are.
+    pub fn change_leaves(&mut self, leaves: &[LeafShare], gone: &[NodeId], now: Now) {
+        self.mono_ms = now.mono_ms;
+        let me = self.config.node;
+        for &leaf in gone.iter().filter(|leaf| **leaf != me) {
             let last_contact_ms = self.remove_leaf(leaf, now);
             self.note_forgotten(leaf, last_contact_ms);
         }
