@@ -11,7 +11,7 @@ pub mod gate;
 pub mod jwt;
 pub(crate) mod key_makers;
 pub(crate) mod oidc;
-mod password_cache;
+pub(crate) mod password_cache;
 mod revocations;
 mod scram;
 pub(crate) mod service;

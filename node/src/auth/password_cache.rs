@@ -9,10 +9,10 @@ use crate::system::random;
 
 /// Checked passwords that are remembered. A full cache is emptied. Lower: more logins take the slow check; higher: 20
 /// bytes of memory each.
-pub const PASSWORDS_CACHED_MAX: usize = 100_000;
+pub const PASSWORDS_CACHED_MAX: usize = 250_000;
 
 /// Keyed digests of stored hash and password together. A changed hash finds no entry.
-pub(super) struct PasswordCache {
+pub(crate) struct PasswordCache {
     key: hmac::Key,
     digests: Mutex<HashSet<[u8; 16]>>,
 }

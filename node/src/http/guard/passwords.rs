@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tracing::warn;
 
 use super::{Guard, Refusal};
+use crate::auth::password_cache::PasswordCache;
 use crate::auth::stored;
 use crate::config::{Config, User};
 use crate::http::error::{ApiError, within};
@@ -27,13 +28,15 @@ const LOG_INTERVAL_MS: u64 = 60_000;
 pub(super) struct Passwords {
     attempts: Mutex<Attempts>,
     checks: Arc<Semaphore>,
+    known: Arc<PasswordCache>,
     next_log_ms: Mutex<u64>,
 }
 
 impl Default for Passwords {
     fn default() -> Self {
         let checks = Arc::new(Semaphore::new(API_PASSWORD_CHECKS_MAX));
-        Self { attempts: Mutex::default(), checks, next_log_ms: Mutex::default() }
+        let known = Arc::new(PasswordCache::new());
+        Self { attempts: Mutex::default(), checks, known, next_log_ms: Mutex::default() }
     }
 }
 
@@ -45,14 +48,15 @@ impl Guard {
         password: String,
         from: IpAddr,
     ) -> Result<(ApiRole, String), ApiError> {
-        let Passwords { attempts, checks, .. } = &self.passwords;
+        let Passwords { attempts, checks, known, .. } = &self.passwords;
         let turn = within(Arc::clone(checks).acquire_owned()).await?;
         let begun = attempts.lock().begin(from, name, clock::now().mono_ms);
         begun.map_err(|wait_ms| self.too_many_attempts(from, name, wait_ms.div_ceil(1_000)))?;
         let config = self.config();
         let user = name.to_owned();
         let registry = self.node.registry.clone();
-        let check = move || (verify(&config, &registry, &user, &password), turn);
+        let known = Arc::clone(known);
+        let check = move || (verify(&config, &registry, &known, &user, &password), turn);
         let check = spawn_blocking(check);
         let (verified, _turn) = check.await.map_err(ApiError::unavailable)?;
         let reason = "the name, password or key is wrong, or the user has no api_role";
@@ -92,6 +96,7 @@ pub(super) fn api_user(
 fn verify(
     config: &Config,
     registry: &Registry,
+    cache: &PasswordCache,
     name: &str,
     password: &str,
 ) -> Option<(ApiRole, String)> {
@@ -102,6 +107,10 @@ fn verify(
     };
     let user = known.as_ref().map(|(user, _)| user.clone()).or_else(other)?;
     let hash = user.password_hash().ok()?;
-    let is_right = password::verify(&hash, password.as_bytes()) == Ok(true);
-    known.filter(|_| is_right).map(|(_, role)| (role, hash))
+    let password = password.as_bytes();
+    let is_right = (known.is_some() && cache.has(&hash, password))
+        || password::verify(&hash, password) == Ok(true);
+    let (_, role) = known.filter(|_| is_right)?;
+    cache.insert(&hash, password);
+    Some((role, hash))
 }
