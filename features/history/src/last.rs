@@ -15,7 +15,7 @@ pub const LAST_VALUES_BYTES_MAX: usize = 4 << 20;
 pub const LAST_VALUE_BYTES_MAX: usize = 1_024;
 
 /// Topics of all files that one search for last values looks at, from the newest file on. The answer names the time at which the
-/// search has ended.
+/// search has ended. Metric: `outpost_history_searches_cut_total`.
 pub const LAST_SEARCH_TOPICS_MAX: usize = 2_000_000;
 
 /// The time by which a stamp may be later than its message.

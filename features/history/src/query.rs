@@ -96,7 +96,7 @@ pub struct Part {
     /// Earlier messages may be deleted.
     pub(crate) kept_since_ms: u64,
     /// The search for last values has left out the files up to this time.
-    pub(crate) searched_since_ms: Option<u64>,
+    pub searched_since_ms: Option<u64>,
     /// The node's `history.topics`.
     pub chosen: Vec<String>,
     /// The files that could not be read, each with the cause.

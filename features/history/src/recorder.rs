@@ -395,7 +395,7 @@ impl History {
         Ok(())
     }
 
-    /// A failure is repeated after the next batch. The writes of messages report a disk that fails.
+    /// A failed write is repeated after the next batch.
     fn store_marks(&mut self, now: Now) {
         let marks = &mut self.files.marks;
         if let Some(began_ms) = self.unended_ms.take() {
@@ -406,8 +406,11 @@ impl History {
         }
         let since_ms = marks.run_since_ms.or(self.began_ms.and(Some(now.wall_ms)));
         marks.run_since_ms = since_ms.filter(|_| !self.is_stopped);
-        if self.is_listed {
-            _ = marks.store(&*self.files.folder);
+        if self.is_listed
+            && let Err(error) = marks.store(&*self.files.folder)
+        {
+            let effect = "after a crash, it may not show the gap";
+            self.notice("marks", format!("the history cannot store its marks; {effect}: {error}"));
         }
     }
 

@@ -34,11 +34,13 @@ const PEER_QUERY_TIME: Duration = Duration::from_millis(3_500);
 pub(super) struct Counts {
     refused: AtomicU64,
     damaged: AtomicU64,
+    cut: AtomicU64,
 }
 
 impl Counts {
     pub fn observe(&self, meter: &mut dyn Meter) {
         meter.set("history.queries_refused_total", self.refused.load(Relaxed));
+        meter.set("history.searches_cut_total", self.cut.load(Relaxed));
         meter.set("history.damaged_reads_total", self.damaged.load(Relaxed));
     }
 }
@@ -122,6 +124,11 @@ impl Shared {
                 "history/{name} is damaged, and its unreadable part is skipped: {why}; the other files are not affected, and this one may be deleted"
             );
             self.warn("damaged", &text);
+        }
+        if part.searched_since_ms.is_some() {
+            self.counts.cut.fetch_add(1, Relaxed);
+            let text = "LAST_SEARCH_TOPICS_MAX is reached: a list of last values leaves out the topics that were silent for longest, and says so";
+            self.warn("search", text);
         }
         part.chosen.clone_from(&self.live.borrow().history.topics);
         Ok(part)
