@@ -12,10 +12,11 @@ use crate::shard::{ConnId, Connections, Events, LogLevel, Sessions, Shard};
 
 /// Sessions and subscriptions that one turn checks against changed access rules. Lower: a change takes longer to reach
 /// the last session; higher: messages wait for the review.
-const REVIEWED_AT_ONCE_MAX: usize = 2_048;
+const REVIEWED_AT_ONCE_MAX: usize = 512;
 
-/// Sessions for each millisecond of the pause between two reviews, so that constant changes leave time for messages.
-const SESSIONS_PER_PAUSE_MS: u64 = 500;
+/// Sessions for each millisecond of the pause between two reviews, so that constant changes leave two thirds of the time for
+/// messages.
+const SESSIONS_PER_PAUSE_MS: u64 = 30;
 
 /// Log lines of one review. `outpost why` shows the others.
 const LOGGED: usize = 20;
