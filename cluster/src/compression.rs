@@ -1,9 +1,11 @@
-//! Compresses the writes of a lane while its link is slower than the compressor.
+//! Compresses the writes of a lane while its link is slower than the compressor, and the single readings of a leaf.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use outpost_membership::Lane;
 use outpost_membership::deflate::Deflater;
+use outpost_membership::leaf::Role;
 
 use crate::sink::{LinkHandle, LinkQuality};
 
@@ -17,19 +19,33 @@ const FAST_BYTES_S: f64 = 4e6;
 const GATHER: Duration = Duration::from_millis(2);
 /// A write below this length is short.
 const SHORT_BYTES: usize = 16 * 1024;
+/// A leaf's write after such a pause is compressed on any line, because a fast line can be metered too.
+const SINGLE_AFTER: Duration = Duration::from_millis(500);
 
 /// The compressor of one lane.
 #[derive(Debug, Default)]
 pub(crate) struct Compressor {
     deflater: Deflater,
     should_gather: bool,
+    /// For the readings of a leaf: the time from which a write is a single one.
+    single_from: Option<Duration>,
 }
 
 impl Compressor {
-    /// The bytes to write for these whole frames.
-    pub(crate) fn pack(&mut self, link: &LinkHandle, frames: Bytes) -> Bytes {
-        let pays = Deflater::accepts(&frames) && is_slow(link.quality());
-        self.should_gather = pays && frames.len() < SHORT_BYTES;
+    pub(crate) fn new(peer: &Role, lane: Lane) -> Self {
+        if !matches!((peer, lane), (Role::Hub(_), Lane::Events | Lane::Express)) {
+            return Self::default();
+        }
+        let deflater = Deflater::without_warm_up();
+        Self { deflater, should_gather: false, single_from: Some(Duration::ZERO) }
+    }
+
+    /// The bytes to write for these whole frames. `now` is the age of the link.
+    pub(crate) fn pack(&mut self, link: &LinkHandle, frames: Bytes, now: Duration) -> Bytes {
+        let from = self.single_from.as_mut().map(|it| std::mem::replace(it, now + SINGLE_AFTER));
+        let is_single = from.is_some_and(|from| from <= now);
+        let pays = Deflater::accepts(&frames) && (is_single || is_slow(link.quality()));
+        self.should_gather = pays && !is_single && frames.len() < SHORT_BYTES;
         if pays { self.deflater.pack(frames) } else { frames }
     }
 

@@ -116,7 +116,7 @@ impl Dialler {
         let mut absence = None;
         while self.needs(transport) && self.target.addr(context) == addr {
             let polled_ms = now_ms();
-            match schedule.poll(self.demand(), polled_ms) {
+            match schedule.poll(self.demand(transport), polled_ms) {
                 Step::Wait(ms) => {
                     self.next_change(sleep(Duration::from_millis(ms).min(LOOK_AGAIN))).await
                 }
@@ -137,7 +137,11 @@ impl Dialler {
                     }
                     let is_counted = !is_seed && transport == Transport::Udp;
                     absence = is_counted.then(|| context.targets.begin_absence());
-                    schedule.handle_failure(self.demand(), now_ms(), crate::random_u64() as u32);
+                    schedule.handle_failure(
+                        self.demand(transport),
+                        now_ms(),
+                        crate::random_u64() as u32,
+                    );
                 }
             }
         }
@@ -188,9 +192,11 @@ impl Dialler {
         context.paths.needs(context, peer, paths::path(transport, self.addr(transport)?))
     }
 
-    fn demand(&self) -> Demand {
+    fn demand(&self, transport: Transport) -> Demand {
         let is_urgent = self.context.is_searching();
-        Demand { is_urgent, sharers: self.target.sharers(&self.context) }
+        let is_silent = transport == Transport::Udp && self.findings.borrow().is_udp_silent;
+        let prefers_probes = is_silent && self.context.config.hub.is_some();
+        Demand { is_urgent, prefers_probes, sharers: self.target.sharers(&self.context) }
     }
 
     fn pauses(&self, transport: Transport) -> Pauses {

@@ -3,11 +3,12 @@
 //! A ping is an empty QUIC datagram. The ends exchange their keep-alive settings once, on a bidirectional stream.
 
 use std::pin::pin;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use outpost_flow::liveness::{Action, Liveness, SAMPLE_MS, Sample};
+use outpost_flow::liveness::{Action, Liveness, SAMPLE_MS, Sample, Transferred};
 use outpost_membership::Lane;
 use quinn::{Connection, ConnectionStats, RecvStream, SendStream, VarInt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,21 +19,31 @@ use crate::links::wall_ms;
 use crate::paths::watch::PathWatch;
 use crate::sink::LinkHandle;
 use crate::stats::{LANES, PeerCounters, bump};
+use crate::usage::Transport;
 
 const CLOSED_SILENT: VarInt = VarInt::from_u32(8);
+
+/// In a tunnel, one lost segment holds up all packets until TCP has repeated it. So an answer may take this many round trips, up
+/// to this time.
+const TCP_RECOVERY_ROUND_TRIPS: u32 = 5;
+const TCP_RECOVERY_TIME: Duration = Duration::from_secs(10);
 
 /// Runs until the peer stops answering, and then closes the connection.
 pub(crate) async fn run(context: Arc<Context>, link: LinkHandle, connection: Connection) {
     let peer = link.peer();
     let began = Instant::now();
+    let transport = context.tunnels.transport(&connection);
     let mut meter = UsageMeter {
         connection: &connection,
         counters: &link.shared().counters,
-        overhead_bytes: context.tunnels.transport(&connection).overhead_bytes(peer.addr),
+        overhead_bytes: transport.overhead_bytes(peer.addr),
         recorded: [0; 2],
     };
     let own_ms = context.config.keep_alive.map(|interval| interval.as_millis() as u64);
-    let mut liveness = Liveness::new(peer.dialled);
+    let mut liveness = match peer.role.leaf() {
+        Some(_) => Liveness::of_leaf(peer.dialled),
+        None => Liveness::new(peer.dialled),
+    };
     let mut path = PathWatch::new(&context, &link);
     let mut settings = pin!(exchange_settings(&connection, own_ms));
     let mut has_settings = false;
@@ -52,7 +63,7 @@ pub(crate) async fn run(context: Arc<Context>, link: LinkHandle, connection: Con
         }
         let stats = meter.record();
         path.sample(&stats);
-        let sample = sample(&link, &stats);
+        let sample = sample(&link, &stats, transport);
         match liveness.handle_sample(sample, began.elapsed().as_millis() as u64) {
             Action::Wait => {}
             Action::Ping => _ = connection.send_datagram(Bytes::new()),
@@ -99,14 +110,26 @@ async fn exchange_settings(
     Some((from.read_u64().await.ok()?, (to, from)))
 }
 
-fn sample(link: &LinkHandle, stats: &ConnectionStats) -> Sample {
+/// The time after which an answer is overdue.
+fn answer_ms(rtt: Duration, transport: Transport) -> u64 {
+    let with_recovery = (rtt * TCP_RECOVERY_ROUND_TRIPS).min(TCP_RECOVERY_TIME).max(rtt);
+    (if transport == Transport::Udp { rtt } else { with_recovery }).as_millis() as u64
+}
+
+fn sample(link: &LinkHandle, stats: &ConnectionStats, transport: Transport) -> Sample {
     // QUIC counts datagrams before it authenticates them, and frames afterwards.
     let frames = &stats.frame_rx;
     Sample {
         received: frames.acks + frames.stream + frames.datagram + frames.ping,
         traffic: frames.stream + stats.frame_tx.stream,
         has_backlog: LANES.into_iter().any(|lane| link.queued_bytes(lane) > 0),
-        rtt_ms: stats.path.rtt.as_millis() as u64,
+        rtt_ms: answer_ms(stats.path.rtt, transport),
+        bytes: Transferred {
+            written: link.shared().written.load(Relaxed),
+            sent: stats.udp_tx.bytes,
+            received: stats.udp_rx.bytes,
+            has_open_frame: link.shared().open_frames.load(Relaxed) > 0,
+        },
     }
 }
 

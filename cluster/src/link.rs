@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -249,6 +250,7 @@ async fn carry(
     for (lane, stream) in LANES.into_iter().zip(outgoing) {
         tasks.spawn(write_lane(link.clone(), lane, stream));
     }
+    tasks.spawn(leaf::gathering::run(link.clone()));
     tasks.spawn(read_datagrams(Arc::clone(context), link.clone()));
     let connection = &link.shared().connection;
     tasks.spawn(crate::keep_alive::run(Arc::clone(context), link.clone(), connection.clone()));
@@ -279,7 +281,7 @@ async fn carry(
 }
 
 async fn write_lane(link: LinkHandle, lane: Lane, mut stream: SendStream) {
-    let mut compressor = Compressor::default();
+    let mut compressor = Compressor::new(&link.peer().role, lane);
     let queue = link.queue(lane);
     let mut packer = Packer::default();
     let began = Instant::now();
@@ -291,7 +293,9 @@ async fn write_lane(link: LinkHandle, lane: Lane, mut stream: SendStream) {
         let bytes = packer.pack(&frames, has_circuits, now.as_millis() as u64);
         let length = bytes.len();
         link.shared().traffic.notify_one();
-        if stream.write_chunk(compressor.pack(&link, bytes)).await.is_err() {
+        let bytes = compressor.pack(&link, bytes, now);
+        link.shared().written.fetch_add(bytes.len() as u64, Relaxed);
+        if stream.write_chunk(bytes).await.is_err() {
             return;
         }
         link.counters().sent(lane).count(length, frames.len() as u64);
@@ -499,7 +503,10 @@ impl FrameReader {
         let header: [u8; HEADER_BYTES] =
             self.buffer[..HEADER_BYTES].try_into().expect("just filled");
         let header = wire::decode_header(header)?;
-        if !self.fill(HEADER_BYTES + header.length).await {
+        self.link.shared().open_frames.fetch_add(1, Relaxed);
+        let is_whole = self.fill(HEADER_BYTES + header.length).await;
+        self.link.shared().open_frames.fetch_sub(1, Relaxed);
+        if !is_whole {
             return Ok(None);
         }
         let mut whole = self.buffer.split_to(HEADER_BYTES + header.length).freeze();
@@ -522,6 +529,7 @@ impl FrameReader {
 async fn read_datagrams(context: Arc<Context>, link: LinkHandle) {
     while let Ok(packet) = link.shared().connection.read_datagram().await {
         link.shared().traffic.notify_one();
+        leaf::gathering::handle_ping(&link);
         // An empty datagram is a ping, which QUIC has acknowledged. Members of release 0.3 also send others, which need no answer.
         if !packet.is_empty() && !link.peer().role.is_member() {
             leaf::link::note_dropped(&context, &link, "a datagram");

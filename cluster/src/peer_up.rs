@@ -89,6 +89,7 @@ impl<'a> Arrivals<'a> {
                 );
             }
             Some(frame) if frame.lane() == self.lane => {
+                crate::leaf::gathering::handle_received(self.handle, &frame);
                 self.frames.push(frame);
                 self.bytes += body.len();
             }

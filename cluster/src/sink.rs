@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use crate::circuit::CircuitEnd;
 use crate::config::LinkLimits;
 use crate::leaf::LEAF_QOS0_BYTES_MAX;
+use crate::leaf::gathering::{self, Gathered};
 use crate::leaf::join::{LeafGrant, LeafRequest};
 use crate::paths::watch::LinkPath;
 use crate::queue::LaneQueue;
@@ -151,6 +152,11 @@ pub(crate) struct LinkShared {
     pub(crate) path: LinkPath,
     /// A lane has carried bytes, or a datagram has come. The failure detector of an idle link waits for this.
     pub(crate) traffic: Notify,
+    /// Bytes that the lanes have passed to QUIC.
+    pub(crate) written: AtomicU64,
+    /// Lanes that have received a part of a frame.
+    pub(crate) open_frames: AtomicU64,
+    pub(crate) gathered: Option<Gathered>,
     queues: [LaneQueue; LANES.len()],
 }
 
@@ -183,13 +189,19 @@ impl LinkHandle {
             };
             LaneQueue::new(SendQueue::new(bytes_max, limits.relay_queue_bytes_max))
         });
-        let process = AtomicU64::new(0);
-        let path = LinkPath::default();
-        let traffic = Notify::new();
-        Self(
-            Arc::new(LinkShared { peer, connection, counters, process, path, traffic, queues }),
-            None,
-        )
+        let shared = LinkShared {
+            gathered: Gathered::new(&peer.role),
+            peer,
+            connection,
+            counters,
+            process: AtomicU64::new(0),
+            path: LinkPath::default(),
+            traffic: Notify::new(),
+            written: AtomicU64::new(0),
+            open_frames: AtomicU64::new(0),
+            queues,
+        };
+        Self(Arc::new(shared), None)
     }
 
     /// Queues a frame in its lane. Never waits.
@@ -226,6 +238,9 @@ impl LinkHandle {
         let length = bytes.len();
         if length > BUNDLED_FRAME_BYTES_MAX {
             return Err(LinkFull::TooLarge);
+        }
+        if gathering::offer(self, &frame, &bytes) {
+            return Ok(None);
         }
         let pushed = self.queue(lane).push_quietly(self.label(), bytes);
         let is_first = pushed.map_err(|refused| match refused {

@@ -133,6 +133,7 @@ pub fn add(members: &[&Notes], name: &str) -> Arc<Leaf> {
         labels,
         added_wall_ms: 1,
         alike: false,
+        metering: outpost_membership::leaf::Metering::default(),
     });
     members.iter().for_each(|notes| notes.leaves.lock().unwrap().push(Arc::clone(&leaf)));
     leaf

@@ -331,6 +331,7 @@ impl Node {
 
     async fn stop_parts(mut self) {
         self.listeners.stop_accepting();
+        self.cluster.stop_gathering();
         self.data_thread.disconnect_clients().await;
         for starting in std::mem::take(&mut self.starting) {
             starting.end().await;

@@ -27,6 +27,25 @@ const WARN_EVERY_MS: u64 = 60_000;
 /// Rows by the ids of their leaves.
 pub type LeafTable = BTreeMap<NodeId, Arc<Leaf>>;
 
+/// The rows in which two tables differ. Tables share their unchanged rows, so no row is read to find these.
+pub(crate) struct Difference<'a> {
+    /// New rows, and new versions of rows.
+    pub changed: Vec<&'a Arc<Leaf>>,
+    pub gone: Vec<&'a Arc<Leaf>>,
+}
+
+impl<'a> Difference<'a> {
+    pub fn between(before: &'a LeafTable, after: &'a LeafTable) -> Self {
+        let is_same = |id, leaf| before.get(id).is_some_and(|old| Arc::ptr_eq(old, leaf));
+        let changed = after.iter().filter(|(id, leaf)| !is_same(*id, *leaf));
+        let gone = before.iter().filter(|(id, _)| !after.contains_key(id));
+        Self {
+            changed: changed.map(|(_, leaf)| leaf).collect(),
+            gone: gone.map(|(_, leaf)| leaf).collect(),
+        }
+    }
+}
+
 /// Returns the problems of this node, for the report of a leaf. `None`: the node stops.
 pub(crate) type OwnProblems =
     Box<dyn Fn() -> BoxFuture<'static, Option<Vec<ListedProblem>>> + Send + Sync>;
@@ -192,14 +211,15 @@ impl Leaves {
         }
     }
 
-    pub(crate) fn set_table(&self, table: LeafTable) {
+    pub(crate) fn set_table(&self, table: Arc<LeafTable>) {
         self.0.outside.lock().retain(|id, _| table.contains_key(id));
         let before = self.all();
+        let Difference { changed, gone } = Difference::between(&before, &table);
         let mut owners = self.0.owners.lock();
-        before.keys().filter(|id| !table.contains_key(id)).for_each(|id| owners.remove(*id));
-        table.iter().for_each(|(id, leaf)| owners.insert(*id, &leaf.share));
+        gone.iter().for_each(|leaf| owners.remove(leaf.id()));
+        changed.iter().for_each(|leaf| owners.insert(leaf.id(), &leaf.share));
         drop(owners);
-        self.0.table.send_replace(Arc::new(table));
+        self.0.table.send_replace(table);
     }
 
     pub(crate) fn set_own(&self, row: Arc<Leaf>) {

@@ -11,6 +11,7 @@ mod large_share;
 pub mod leaf_messages;
 mod leaf_setup;
 pub mod messages;
+mod metered;
 mod older_peer;
 pub mod paths;
 pub mod presence;

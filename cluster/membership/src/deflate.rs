@@ -24,6 +24,8 @@ const WRITE_BYTES_MIN: usize = 96;
 const WARM_UP_BYTES: usize = 4_096;
 /// After a write that did not shrink, this multiple of its length is sent as it is.
 const PAUSE_FACTOR: usize = 8;
+/// A shorter write begins no pause. It shrinks only by its likeness to earlier writes.
+const PAUSING_BYTES_MIN: usize = 512;
 
 /// The sending side of one lane.
 #[derive(Debug)]
@@ -39,6 +41,11 @@ impl Default for Deflater {
 }
 
 impl Deflater {
+    /// For a node with one link, which can afford the tables from the first write on.
+    pub fn without_warm_up() -> Self {
+        Self { stream: None, pause_bytes: 0 }
+    }
+
     /// Whether a write is long enough for compression, and not too long.
     pub fn accepts(frames: &[u8]) -> bool {
         (WRITE_BYTES_MIN..=INFLATED_BYTES_MAX).contains(&frames.len())
@@ -56,7 +63,7 @@ impl Deflater {
         body.extend_from_slice(&(length as u32).to_le_bytes());
         stream.compress_vec(&frames, &mut body, FlushCompress::Sync).expect("the stream is open");
         assert!(body.len() < body.capacity(), "DEFLATE adds at most one bit to a byte");
-        if body.len() > length / 10 * 9 {
+        if length >= PAUSING_BYTES_MIN && body.len() > length / 10 * 9 {
             self.pause_bytes = length * PAUSE_FACTOR;
         }
         wire::raw(COMPRESSED, &body).expect("far below the limit of a body")

@@ -10,13 +10,17 @@ use crate::frame::{InterestSync, PeerFrame};
 
 mod copy_notes;
 pub mod enrolment;
+mod gathering;
+mod metering;
 mod origins;
 pub mod placement;
 mod shadow_topics;
 #[cfg(test)]
 mod tests;
 
-pub use copy_notes::{CopyNote, LeafCursors, NOTE_LEAVES};
+pub use copy_notes::{CopyNote, LeafCursors, NOTE_LEAVES, Passed};
+pub use gathering::Gathering;
+pub use metering::{GATHER_S_MAX, Metering, URGENT_FILTERS_MAX};
 pub use origins::{ORIGIN_IDS_MAX, Origins};
 pub use shadow_topics::{Added, ShadowTopics};
 
@@ -49,6 +53,8 @@ pub struct Leaf {
     /// The site's devices use the same topics as those of other sites, so its gateway puts `NAME/` before their topics.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub alike: bool,
+    #[serde(default, skip_serializing_if = "Metering::is_unset")]
+    pub metering: Metering,
 }
 
 /// What a peer is to this node.
@@ -76,6 +82,12 @@ pub enum LeafError {
     Label(String),
     #[error("a leaf has at most {LEAF_LABELS_MAX} labels (LEAF_LABELS_MAX)")]
     TooManyLabels,
+    #[error("readings can gather for at most {GATHER_S_MAX} s (GATHER_S_MAX)")]
+    LongGathering,
+    #[error("a leaf has at most {URGENT_FILTERS_MAX} urgent filters (URGENT_FILTERS_MAX)")]
+    TooManyUrgent,
+    #[error("{0:.80?} is no filter of urgent topics; write one like site-7/+/alarm")]
+    Urgent(String),
     #[error("the row of a leaf cannot be read: {0}")]
     Malformed(String),
 }
@@ -112,7 +124,7 @@ impl Leaf {
         leaf.check().map(|()| leaf)
     }
 
-    /// Checks names and labels.
+    /// Checks names, labels and the metering.
     ///
     /// # Errors
     /// [`LeafError`].
@@ -125,6 +137,7 @@ impl Leaf {
         if self.labels.len() > LEAF_LABELS_MAX {
             return Err(LeafError::TooManyLabels);
         }
+        self.metering.check()?;
         let is_label = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         let mut words = self.labels.iter().flat_map(|(key, value)| [key, value]);
         words

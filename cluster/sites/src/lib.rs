@@ -7,6 +7,7 @@
 //! All of it lies in the registry, so every member can show every site.
 
 mod address;
+mod budget;
 mod drops;
 pub mod report;
 mod rows;
@@ -14,6 +15,7 @@ mod selector;
 pub mod trial;
 
 pub use address::{ADDRESS_ROWS, Address, Change, Kind};
+pub use budget::MonthlyBytes;
 pub use drops::Drops;
 pub use rows::{
     ALARM_ROWS, DOWN, EARLIER_PUSH_ROWS, POLICY_ROWS, PUSH_ROWS, REPORT_ROWS, REPORTS, RULE_ROWS,

@@ -1,12 +1,14 @@
 //! Links between a hub and its leaves. They have their own table, and take no part in routes or circuits.
 //!
 //! ```text
-//!   join    a gateway gets its certificate from the hub, with the token of its line
-//!   issue   the node with the CA's key makes that token and signs the certificate
-//!   link    the admission of a link, and the frames that the link does not carry
-//!   uplink  a leaf's search for a hub
+//!   join       a gateway gets its certificate from the hub, with the token of its line
+//!   issue      the node with the CA's key makes that token and signs the certificate
+//!   link       the admission of a link, and the frames that the link does not carry
+//!   gathering  the frames that wait to share a packet
+//!   uplink     a leaf's search for a hub
 //! ```
 
+pub(crate) mod gathering;
 mod issue;
 pub mod join;
 pub(crate) mod link;
@@ -107,6 +109,25 @@ impl Cluster {
             linked: leaves.table.lock().values().filter(|peer| peer.link.is_some()).count(),
             waiting: leaves.waiting.load(Relaxed),
             refused: leaves.refused.load(Relaxed),
+        }
+    }
+
+    /// At a leaf: the IP bytes of its links since the cluster part has started, in both directions.
+    pub fn uplink_bytes(&self) -> u64 {
+        let peers = self.context.links.lock();
+        let usages = peers.values().map(|peer| peer.counters.usage());
+        usages.map(|usage| usage.bytes_in + usage.bytes_out).sum()
+    }
+
+    /// For a stop: no frame waits any more to share a packet. The ping of a leaf asks its hub for the same.
+    pub fn stop_gathering(&self) {
+        for table in [&self.context.links, &self.context.leaves.table] {
+            for link in table.lock().values().filter_map(|peer| peer.link.as_ref()) {
+                gathering::flush(link, true);
+                if self.is_leaf() {
+                    _ = link.shared().connection.send_datagram(bytes::Bytes::new());
+                }
+            }
         }
     }
 

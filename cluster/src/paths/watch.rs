@@ -267,6 +267,7 @@ pub(super) async fn drain(link: &LinkHandle) {
 }
 
 fn send_mark(link: &LinkHandle) {
+    crate::leaf::gathering::flush(link, false);
     // Without room for the mark, the move comes after `DRAIN_TIME_MAX`.
     let _ = link.queue(Lane::Events).push(wire::raw(DRAIN, &[]).expect("it is empty"));
 }

@@ -34,7 +34,7 @@ use crate::tls;
 use crate::usage::Transport;
 
 /// Time for the handshakes of a tunnel. Lower: slow lines get no link; higher: silent clients hold their places longer.
-pub const TUNNEL_HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+pub const TUNNEL_HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time for the TCP handshake, enough for one repeated SYN.
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(2_500);
 /// Time for the last packets of a dropped tunnel.

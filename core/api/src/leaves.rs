@@ -18,7 +18,7 @@ routes! {
         answer: LeafChanged,
         errors: [409],
     }
-    /// Change the share, the labels or the hub of a leaf.
+    /// Change the share, the labels, the metering or the hub of a leaf.
     /// Another hub takes effect at once, unless the answer has a join command.
     SetLeaf = PUT "/api/v1/leaves/{name}" for Admin {
         body: LeafChange,
@@ -96,6 +96,15 @@ requests! {
         /// Only for a new leaf: its gateway puts `NAME/` before the topics of devices, and the default of `down` has `NAME/#` too.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub alike: bool,
+        /// Seconds for which readings wait at the leaf and travel together, at most 1,800. Default: 0, so that each goes at once.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub gather_s: Option<u32>,
+        /// Filters of the topics that never wait, as the cloud has them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub urgent: Option<Vec<String>>,
+        /// Bytes of the leaf's link in a month. A higher forecast is a problem. Default: 0, for no budget.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub budget_bytes: Option<u64>,
         /// Take effect at once, although members are away or messages wait. Those messages may be lost.
         #[serde(default)]
         pub force: bool,
@@ -160,6 +169,15 @@ answers! {
         /// The gateway puts `NAME/` before the topics of devices.
         #[serde(default)]
         pub alike: bool,
+        /// Seconds for which readings wait at the leaf and travel together.
+        #[serde(default)]
+        pub gather_s: u32,
+        /// Filters of the topics that never wait.
+        #[serde(default)]
+        pub urgent: Vec<String>,
+        /// Bytes of the leaf's link in a month. 0: no budget.
+        #[serde(default)]
+        pub budget_bytes: u64,
         /// The node is a member until it runs its join command.
         pub is_member: bool,
         /// The hub that the node gets when it runs its join command.

@@ -15,6 +15,10 @@ const DIAL_DOUBLINGS: u32 = 5;
 /// The pause between probes is the length of the outage divided by this.
 const OUTAGE_DIVISOR: u64 = 8;
 
+/// Urgent dials without an answer after which a metered line gets probes in their place, and the pause between further dials.
+const SILENT_DIALS: u32 = 3;
+const SILENT_DIAL_PAUSE_MS: u64 = 30_000;
+
 /// The pauses of a [`Redial`].
 #[derive(Debug, Clone, Copy)]
 pub struct Pauses {
@@ -33,6 +37,8 @@ pub struct Pauses {
 pub struct Demand {
     /// Time matters more than bytes.
     pub is_urgent: bool,
+    /// The line may be metered or narrow, and the last dial has got no answer.
+    pub prefers_probes: bool,
     /// Addresses that share one budget of bytes. Pauses grow by this factor.
     pub sharers: u64,
 }
@@ -108,8 +114,15 @@ impl Redial {
 
     pub fn poll(&self, demand: Demand, now_ms: u64) -> Step {
         let sharers = demand.sharers.max(1);
-        let dial_ms = self.dialled_ms + self.dial_pause_ms(demand.is_urgent) * sharers;
-        let probe_ms = self.probed_ms + self.probe_pause_ms(sharers);
+        let probes_urgently =
+            demand.is_urgent && demand.prefers_probes && self.failures >= SILENT_DIALS;
+        let (dial_pause_ms, probe_pause_ms) = if probes_urgently {
+            (SILENT_DIAL_PAUSE_MS, self.pauses.urgent_ms)
+        } else {
+            (self.dial_pause_ms(demand.is_urgent), self.probe_pause_ms(sharers))
+        };
+        let dial_ms = self.dialled_ms + dial_pause_ms * sharers;
+        let probe_ms = self.probed_ms + probe_pause_ms;
         if self.is_answered || now_ms >= dial_ms {
             Step::Dial
         } else if now_ms >= probe_ms {
@@ -175,8 +188,9 @@ mod tests {
 
     const PAUSES: Pauses =
         Pauses { first_ms: 100, urgent_ms: 1_000, probe_ms: 30_000, refused_ms: DIAL_PAUSE_MS_MAX };
-    const LINKED: Demand = Demand { is_urgent: false, sharers: 1 };
-    const ISOLATED: Demand = Demand { is_urgent: true, sharers: 1 };
+    const LINKED: Demand = Demand { is_urgent: false, prefers_probes: false, sharers: 1 };
+    const ISOLATED: Demand = Demand { is_urgent: true, ..LINKED };
+    const LEAF: Demand = Demand { prefers_probes: true, ..ISOLATED };
     const DAY_MS: u64 = 86_400_000;
 
     #[test]
@@ -210,12 +224,20 @@ mod tests {
         let mut redial = Redial::new(PAUSES, 0);
         let search = Search::new(0);
         let urgent_ms = (0..DAY_MS).find(|now_ms| !search.is_urgent(*now_ms)).unwrap();
-        let first = run(&mut redial, ISOLATED, 0..urgent_ms, false);
+        let first = run(&mut redial, LEAF, 0..urgent_ms, false);
         let later = run(&mut redial, LINKED, urgent_ms..DAY_MS, false);
         // An unanswered dial is four packets of 1,250 bytes.
         let bytes = (first.0 + later.0) * 5_000 + (first.1 + later.1) * 80;
-        assert!(bytes < 1_000_000, "{bytes} bytes for one address on the first day");
+        assert!(bytes < 400_000, "{bytes} bytes for one address on the first day");
         assert_eq!(run(&mut redial, LINKED, DAY_MS..DAY_MS + 30_000, true), (1, 1));
+    }
+
+    #[test]
+    fn a_leaf_probes_a_silent_hub_each_second_and_dials_at_its_answer() {
+        let mut redial = Redial::new(PAUSES, 0);
+        let (dials, probes) = run(&mut redial, LEAF, 0..100_000, false);
+        assert!(dials == 6 && probes > 90, "{dials} dials and {probes} probes");
+        assert_eq!(run(&mut redial, LEAF, 100_000..101_000, true), (1, 1));
     }
 
     #[test]

@@ -62,6 +62,13 @@ pub fn unix_ns(local: DateTime, offset_s: i32) -> i128 {
     local.duration_since(EPOCH).as_nanos() - i128::from(offset_s) * NS_PER_S
 }
 
+/// The month of a date in UTC, in milliseconds since 1970. `None`: it ends after the year 9999.
+pub fn month_ms(unix_ms: u64) -> Option<std::ops::Range<u64>> {
+    let day = local_time(i128::from(unix_ms) * NS_PER_MS, 0)?.start_of_day();
+    let ms = |day: DateTime| u64::try_from(unix_ns(day, 0) / NS_PER_MS).ok();
+    Some(ms(day.first_of_month())?..ms(day.last_of_month().tomorrow().ok()?)?)
+}
+
 /// The time on a clock that is `offset_s` ahead of UTC. `None`: its year is not from -9999 to 9999.
 pub fn local_time(unix_ns: i128, offset_s: i32) -> Option<DateTime> {
     let local_ns = unix_ns.checked_add(i128::from(offset_s) * NS_PER_S)?;

@@ -1,4 +1,4 @@
-//! The problems of features whose parts still work: devices, rules, rollouts, and the outbox of a leaf.
+//! The problems of features whose parts still work: devices, rules, rollouts, and the outbox and the budget of a leaf.
 
 use outpost_api::features::rules::RuleStatus;
 
@@ -77,6 +77,22 @@ pub fn dropped_for_hub(messages: u64) -> ListedProblem {
     let remedy = "`outpost ledger` names the reason: a full outbox (limits.outbox_messages_max, outbox_bytes_max), \
         or a disk that is full, read-only or damaged";
     ListedProblem { past: true, ..problem(Level::Warning, "messages", "outbox", cause, remedy) }
+}
+
+/// The cause names tenths of the budget, because each new text costs a report on that link.
+pub fn over_budget(used: u64, forecast: u64, budget: u64) -> Option<ListedProblem> {
+    if budget == 0 || forecast <= budget {
+        return None;
+    }
+    let tenths = u128::from(forecast) * 10 / u128::from(budget);
+    let budget_mb = budget as f64 / 1e6;
+    let cause = match tenths {
+        _ if used > budget => format!("the link has used up this month's {budget_mb} MB"),
+        ..20 => format!("the link will carry over {tenths}0 % of this month's {budget_mb} MB"),
+        _ => format!("the link will carry over twice this month's {budget_mb} MB"),
+    };
+    let remedy = "`outpost leaf set` with --gather or a narrower --up saves bytes, and with --budget changes the budget";
+    Some(problem(Level::Warning, "leaves", "budget", cause, remedy))
 }
 
 fn count(count: u64, subject: &str, part: &str, remedy: &str) -> Option<ListedProblem> {

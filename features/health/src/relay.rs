@@ -147,35 +147,37 @@ impl Health {
         let moved = self.relay.hubs.iter().filter(|(leaf, hub)| before.get(*leaf) != Some(hub));
         let mut moved: Vec<String> = moved.map(|(leaf, _)| leaf.clone()).collect();
         moved.extend(before.into_keys().filter(|leaf| !self.relay.hubs.contains_key(leaf)));
-        for leaf in moved {
-            let hub = self.relay.hubs.get(&leaf);
-            if let Some(member) = hub.and_then(|hub| self.relay.members.get_mut(&**hub)) {
-                member.has = (0, 0);
-                member.is_asked = false;
-            }
-            if self.relay.followed.remove(&leaf).is_some() {
-                self.handle_link(&leaf, false);
-            }
-            if !hub_is_other(self, &leaf) {
-                // The other members must learn of a leaf without a link too, such as one that has died while this hub restarted.
-                self.relay.renew(&leaf);
-                self.relay.note_state(&leaf);
-            } else if self.relay.remove(&leaf).life != 0 {
-                self.start_over(&leaf);
-            }
-            if self.hub_of(&leaf).is_some() {
-                self.expect_leaf(&leaf);
-            }
-            self.find_as(&leaf, true).into_iter().for_each(|id| self.touch(id));
+        moved.iter().for_each(|leaf| self.handle_move(leaf));
+    }
+
+    /// A leaf is new, has another hub, or is gone.
+    fn handle_move(&mut self, leaf: &str) {
+        let hub = self.relay.hubs.get(leaf);
+        if let Some(member) = hub.and_then(|hub| self.relay.members.get_mut(&**hub)) {
+            member.has = (0, 0);
+            member.is_asked = false;
         }
+        if self.relay.followed.remove(leaf).is_some() {
+            self.handle_link(leaf, false);
+        }
+        if !hub_is_other(self, leaf) {
+            // The other members must learn of a leaf without a link too, such as one that has died while this hub restarted.
+            self.relay.renew(leaf);
+            self.relay.note_state(leaf);
+        } else if self.relay.remove(leaf).life != 0 {
+            self.start_over(leaf);
+        }
+        if self.hub_of(leaf).is_some() {
+            self.expect_leaf(leaf);
+        }
+        self.find_as(leaf, true).into_iter().for_each(|id| self.touch(id));
     }
 
     /// Names the hub of one leaf.
     pub fn set_hub(&mut self, leaf: &str, hub: &str) {
         if self.hub_of(leaf) != Some(hub) {
-            let mut hubs = self.relay.hubs.clone();
-            hubs.insert(leaf.to_owned(), hub.to_owned());
-            self.set_hubs(hubs);
+            self.relay.hubs.insert(leaf.to_owned(), hub.to_owned());
+            self.handle_move(leaf);
         }
     }
 

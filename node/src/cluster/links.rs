@@ -139,7 +139,7 @@ impl Links {
         let row = leaves.own().or_else(|| leaves.by_id(peer.id));
         let is_outdated = peer.role.leaf() != row.as_ref();
         if is_outdated {
-            link.close("the leaf's share, labels or hub have changed");
+            link.close("the leaf's share, labels, metering or hub have changed");
         }
         is_outdated
     }

@@ -226,6 +226,11 @@ impl ClusterPart {
         Some(Validity { part: PART.to_owned(), from_s, until_s })
     }
 
+    /// The first step of a stop: the frames that wait to share a packet are sent.
+    pub fn stop_gathering(&self) {
+        self.running.lock().iter().for_each(|cluster| cluster.stop_gathering());
+    }
+
     /// Announces the departure and closes all links.
     pub async fn stop(&self) {
         self.evicting.stop().await;

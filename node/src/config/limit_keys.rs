@@ -33,7 +33,7 @@ section! {
         pub connect_bytes_max: usize = 65_536, if Range(1_024, 1 << 20), applies Restart;
         /// Sessions, connected or kept. Above the limit a new client gets 0x97 (quota exceeded). Metrics:
         /// `outpost_mqtt_sessions`, `outpost_mqtt_connects_refused_total`.
-        pub sessions_max: usize = 100_000, if Range(1, 10_000_000), applies NewConnections;
+        pub sessions_max: usize = 250_000, if Range(1, 10_000_000), applies NewConnections;
         /// Subscriptions of one session. Above the limit SUBACK has 0x97. Metric:
         /// `outpost_mqtt_subscriptions_refused_total`.
         pub subscriptions_max: usize = 25_000, if Range(1, 1_000_000);
@@ -104,7 +104,7 @@ section! {
         /// keeps these messages. Metrics: `outpost_mqtt_retained`, `outpost_messages_refused_total`,
         /// `outpost_mqtt_retained_left_out_total`, `outpost_mqtt_retained_tombstones`,
         /// `outpost_mqtt_retained_tombstones_forgotten_total`.
-        pub retained_max: usize = 100_000, if Range(0, 10_000_000);
+        pub retained_max: usize = 250_000, if Range(0, 10_000_000);
         /// Client ids of all nodes in the directory of sessions. Above the limit, and with 0, a new client has its
         /// session where it connects and does not find it on other nodes. Each entry takes memory and a row on the disk
         /// of every node. The node keeps as many removals for peers that have not confirmed them, and lists as many
@@ -112,7 +112,7 @@ section! {
         /// subscriptions have 1 KiB for each client id, which is enough for about three. A subscription that is not listed is
         /// lost with the disk of its node. Metrics: `outpost_mqtt_directory_subscription_bytes`,
         /// `outpost_mqtt_directory`, `outpost_mqtt_directory_connections`, `outpost_mqtt_directory_refused_total`, `outpost_mqtt_directory_tombstones`.
-        pub directory_max: usize = 100_000, if Range(0, 10_000_000);
+        pub directory_max: usize = 250_000, if Range(0, 10_000_000);
         /// Bytes that wait to be sent on one connection before the node stops reading from it. `[[limits.overload]]`
         /// applies to QoS 0 messages above a share of it: a third while the client keeps up, all of it after two
         /// seconds of lag. Lower: more system calls, and bursts are dropped; higher: more memory for slow readers.
@@ -182,15 +182,15 @@ section! {
         /// at most 2,500, is reserved for this node's own clients. Deleted shadows do not count: the node remembers the versions
         /// of as many again, and forgets the oldest. Metrics: `outpost_shadows_stored`,
         /// `outpost_shadows_rejected_total`, `outpost_shadows_not_stored_total`.
-        pub shadows_max: usize = 100_000, if Range(1, 10_000_000);
+        pub shadows_max: usize = 250_000, if Range(1, 10_000_000);
         /// Shadows in the share of one leaf, above which its hub stores no new shadow from that leaf. The leaf keeps such
         /// shadows. Higher: a stolen leaf can take more of `shadows_max`. Metric: `outpost_shadows_not_stored_total`.
         pub leaf_shadows_max: usize = 20_000, if Range(1, 10_000_000);
-        /// Shadows kept in memory, the most recently used. The others are on disk. Lower: busy shadows are read again
+        /// Shadows kept in memory, for five to ten minutes after their last use. The others are on disk. Lower: busy shadows are read again
         /// and again; higher: about two kilobytes each, and 40 for a large one. Together they take at most an eighth of
         /// `memory_bytes_max`. Metrics: `outpost_shadows_hot`,
         /// `outpost_shadows_reads_total`.
-        pub shadows_hot_max: usize = 2_048, if Range(1, 10_000_000), applies Restart;
+        pub shadows_hot_max: usize = 100_000, if Range(1, 10_000_000), applies Restart;
         /// Largest state of a shadow in bytes, `desired` and `reported` together (AWS: 8 KiB). Larger updates are
         /// rejected with 413. Use the same value on all nodes, because each keeps what another has accepted. Metric:
         /// `outpost_shadows_rejected_total`.
@@ -198,15 +198,15 @@ section! {
         /// Levels of objects and arrays in `desired` or `reported`, the section itself included (AWS documents 5, 6 and
         /// 8). Deeper updates are rejected with 400. Metric: `outpost_shadows_rejected_total`.
         pub shadow_depth_max: usize = 6, if Range(1, 64);
-        /// Unanswered shadow requests of one client (AWS: 10). Further requests wait their turn. Lower: a burst of requests
-        /// takes longer; higher: one client can occupy the shadow service. Metric: `outpost_shadows_queued_total`.
-        pub shadow_in_flight_max: usize = 10, if Range(1, 10_000);
+        /// Unanswered shadow requests of one client (AWS: 10). Further requests wait their turn. Lower: the requests of a gateway
+        /// need more syncs; higher: one client can occupy the shadow service. Metric: `outpost_shadows_queued_total`.
+        pub shadow_in_flight_max: usize = 100, if Range(1, 10_000);
         /// Bytes of one client's shadow requests that wait their turn; all clients together have 64 times as many. At the
         /// limit the node does not read the client's next publish. Lower: a backlog of reports delays the client's other
         /// messages; higher: more memory. Metric: `outpost_shadows_waits_total`.
         pub shadow_queue_bytes_max: usize = 1 << 20, if Range(1 << 10, 1 << 30);
         /// Entries in the history of all shadows together; 0 keeps none. Lower: `outpost shadow why` can explain less;
-        /// higher: about 600 bytes each, in memory and on disk, and at most an eighth of `memory_bytes_max` together.
+        /// higher: about 300 bytes each, and at most an eighth of `memory_bytes_max` together.
         pub shadow_history_max: usize = 4_096, if Range(0, 1_000_000);
         /// Entries in the history of one shadow. Lower: older entries are lost sooner; higher: one busy shadow can
         /// displace the history of others.

@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use outpost_model::{NodeId, Share};
 use outpost_shadow::{
-    Entry, Home, LeafShare, Policies, Reason, RequestKind, ShadowConfig, ShadowKey, ShadowStats,
-    ShadowsLeft,
+    Entry, Home, Policies, Reason, RequestKind, ShadowConfig, ShadowKey, ShadowStats, ShadowsLeft,
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::changes::{Changes, Glance, Look};
 use super::reading::Reader;
+use crate::leaves::LeafTable;
 use crate::mqtt::data_thread::{NewLink, Request};
 use crate::registry::OutsideShare;
 
@@ -38,7 +38,7 @@ pub struct QuarantinedPeer {
 #[derive(Debug)]
 pub enum Sites {
     /// This node is a member, and these are the leaves of all hubs.
-    Member(Vec<LeafShare>),
+    Member(Arc<LeafTable>),
     /// This node is a leaf of this hub, whose policies come before its own.
     Leaf(NodeId, Share, Policies),
 }

@@ -14,7 +14,7 @@ pub use actor::{ShadowActor, ShadowMsg, ShadowSpec};
 pub use changes::{Changes, Glance, Look};
 pub use handle::{HttpResponse, NotKnownYet, QuarantinedPeer, ShadowCommand, ShadowHandle, Sites};
 pub use links::ShadowLinks;
-pub use outpost_shadow::{LeafShare, ShadowsLeft};
+pub use outpost_shadow::ShadowsLeft;
 pub(crate) use queued_updates::QueuedUpdates;
 pub use resend::Resent;
 pub use thread::REQUESTS_MAX;

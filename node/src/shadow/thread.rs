@@ -14,7 +14,7 @@ use outpost_flow::log_limit::LimitNotices;
 use outpost_membership::PeerFrame;
 use outpost_model::{Hlc, NodeId};
 use outpost_shadow::{
-    Event, LinkQuality, PreviousHome, Quarantine, RequestKind, ShadowKey, ShadowService,
+    Event, LeafShare, LinkQuality, PreviousHome, Quarantine, RequestKind, ShadowKey, ShadowService,
 };
 use outpost_store::{Space, Store};
 use tokio::sync::{mpsc, oneshot};
@@ -24,6 +24,7 @@ use super::actor::ShadowSpec;
 use super::changes::mentions_reported;
 use super::handle::{HttpResponse, NotKnownYet, QuarantinedPeer, ShadowCommand, Sites};
 use super::rows::StoredRows;
+use crate::leaves::{Difference, Leaf};
 use crate::mqtt::data_thread::{Command, Request};
 use crate::system::clock::now;
 use crate::system::random;
@@ -34,7 +35,10 @@ use crate::system::thread_guard::ThreadGuard;
 pub const REQUESTS_MAX: usize = 1_024;
 
 /// Waiting requests whose rows go to the store together. Higher: fewer wake-ups of the store, and later answers to the first.
-const REQUESTS_IN_A_BATCH: usize = 32;
+const REQUESTS_IN_A_BATCH: usize = 128;
+
+/// Bytes of messages that go to the data thread in one command. Higher: its queue may hold more memory.
+const HANDED_BYTES: usize = 32 << 10;
 
 /// Interval between measurements of a link that is slow, or carries shadows.
 const MEASURE_LINKS_EVERY: Duration = Duration::from_millis(250);
@@ -124,6 +128,8 @@ struct ShadowThread {
     driver: ShadowDriver,
     /// HTTP requests that wait for their answer.
     replies: HashMap<u64, oneshot::Sender<HttpResponse>>,
+    /// The next commands for the data thread, and the bytes of their messages.
+    handed: (Vec<Command>, usize),
     /// No command has come since the last measurement.
     is_memory_measured: bool,
     memory_measured: Instant,
@@ -151,6 +157,7 @@ impl ShadowThread {
             limit_notices: LimitNotices::default(),
             sites: None,
             replies: HashMap::new(),
+            handed: (Vec::new(), 0),
             is_memory_measured: true,
             memory_measured: Instant::now(),
             links_measured: Instant::now(),
@@ -167,7 +174,13 @@ impl ShadowThread {
         match &*sites {
             Sites::Member(leaves) => {
                 service.set_uplink(None, now);
-                service.set_leaves(leaves, now);
+                if let Some(Sites::Member(before)) = self.sites.as_deref() {
+                    let Difference { changed, gone } = Difference::between(before, leaves);
+                    let gone: Vec<_> = gone.iter().map(|leaf| leaf.id()).collect();
+                    service.change_leaves(&shares(changed), &gone, now);
+                } else {
+                    service.set_leaves(&shares(leaves.values().collect()), now);
+                }
             }
             Sites::Leaf(node, share, _) => service.set_uplink(Some((*node, share)), now),
         }
@@ -354,27 +367,46 @@ impl ShadowThread {
         while let Some(action) = self.driver.poll_action() {
             self.carry_out(action);
         }
+        self.hand_over();
+    }
+
+    fn hand(&mut self, command: Command, bytes: usize) {
+        self.handed.0.push(command);
+        self.handed.1 += size_of::<Command>() + bytes;
+        if self.handed.1 >= HANDED_BYTES {
+            self.hand_over();
+        }
+    }
+
+    fn hand_over(&mut self) {
+        let (commands, _) = std::mem::take(&mut self.handed);
+        if !commands.is_empty()
+            && self.spec.data_thread.send_blocking(Command::Several(commands)).is_err()
+            && self.limit_notices.admit("the data thread", now().mono_ms)
+        {
+            warn!(
+                "shadows publish and acknowledge nothing while the data thread stops or restarts"
+            );
+        }
     }
 
     fn carry_out(&mut self, action: Action) {
+        let is_gathered = matches!(
+            action,
+            Action::Publish(_)
+                | Action::AckRequest { .. }
+                | Action::Event(Event::Written { .. } | Event::Merged { .. })
+        );
+        if !is_gathered {
+            self.hand_over();
+        }
         match action {
             Action::Publish(publish) => {
-                let command = Command::Publish(publish, None);
-                if self.spec.data_thread.send_blocking(command).is_err()
-                    && self.limit_notices.admit("the data thread", now().mono_ms)
-                {
-                    warn!("shadows publish no messages while the data thread stops or restarts");
-                }
+                let bytes = publish.payload.len();
+                self.hand(Command::Publish(publish, None), bytes);
             }
             Action::AckRequest { request_id, reason } => {
-                if self
-                    .spec
-                    .data_thread
-                    .send_blocking(Command::AckRequest(request_id, reason))
-                    .is_err()
-                {
-                    warn!("a shadow request stays unacknowledged: the data thread is restarting");
-                }
+                self.hand(Command::AckRequest(request_id, reason), 0);
             }
             Action::HttpResponse { id, status, body } => {
                 if let Some(reply) = self.replies.remove(&id) {
@@ -492,4 +524,13 @@ impl ShadowThread {
             event => info!("shadow: {event:?}"),
         }
     }
+}
+
+fn shares(leaves: Vec<&Arc<Leaf>>) -> Vec<LeafShare> {
+    let share = |leaf: &Arc<Leaf>| LeafShare {
+        leaf: leaf.id(),
+        hub: leaf.hub_id(),
+        share: leaf.share.clone(),
+    };
+    leaves.into_iter().map(share).collect()
 }

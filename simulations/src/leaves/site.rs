@@ -56,6 +56,7 @@ pub fn leaf_row(name: &str, hub: &str, rights: &Rights) -> Leaf {
         labels: BTreeMap::new(),
         added_wall_ms: 0,
         alike: false,
+        metering: outpost_membership::leaf::Metering::default(),
     }
 }
 

@@ -131,6 +131,9 @@ impl EffectWatch {
             linked.filter_map(|(id, peer)| Some((Queue::Outbox(id), peer.first_waiting()?)));
         let describe = |(queue, for_ms)| {
             let (receiver, messages) = match queue {
+                Queue::Outbox(id) if for_ms < STANDSTILL_MS + peers.added_wait_ms(id) => {
+                    return None;
+                }
                 Queue::Outbox(id) => (peers.name(id), peers.member_or_leaf(id)?.owed() as u64),
                 Queue::Session(at, _) => {
                     let slot = sessions.get(at)?;

@@ -6,6 +6,7 @@
 //!  fill:  a new standby ── Fetch ──▶ hub ── Copies ──▶ standby, with the messages from before its time
 //!  leave: a standby ── Confirm ──▶ hub ── Complete ──▶ standby, when the hub has nothing left to fetch
 //!  move:  a new hub ── AskCursors ──▶ last hub ── Cursors ──▶ new hub, when the leaf's link there has ended
+//!  death: a hub ── Passed ──▶ standby, with its releases, in case it cannot answer later
 //! ```
 
 use bytes::Bytes;
@@ -61,6 +62,16 @@ pub enum CopyNote {
     /// From the new hub of this leaf: which of its events have you routed?
     AskCursors(NodeId),
     Cursors(NodeId, LeafCursors),
+    /// From a hub to its standbys.
+    Passed(Vec<Passed>),
+}
+
+/// The events of a leaf's store up to `seq` have left its hub.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Passed {
+    pub leaf: NodeId,
+    pub store: u64,
+    pub seq: u64,
 }
 
 /// The events of a leaf that a hub has routed and stored.

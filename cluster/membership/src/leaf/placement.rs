@@ -369,6 +369,7 @@ mod tests {
             labels,
             added_wall_ms: 7,
             alike: false,
+            metering: crate::leaf::Metering::default(),
         };
         let moved = Placement::at("b", &row);
         let narrowed = Leaf { share: Share::default(), ..row.clone() };

@@ -128,7 +128,7 @@ fn an_enrolment_is_limited_in_names_time_and_count() {
     assert_eq!(open.admit("shop-1", 2, 9), Err(EnrolError::UsedUp(shop(), 2)));
 }
 
-fn site(name: &str) -> Leaf {
+pub(super) fn site(name: &str) -> Leaf {
     let share = Share::of_site(name).expect("a valid name");
     Leaf {
         name: name.into(),
@@ -137,5 +137,6 @@ fn site(name: &str) -> Leaf {
         labels: BTreeMap::new(),
         added_wall_ms: 1,
         alike: false,
+        metering: Metering::default(),
     }
 }

@@ -5,7 +5,7 @@ use outpost_model::NodeId;
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::{FrameError, read, written};
-use crate::leaf::{CopyNote, LeafCursors, NOTE_LEAVES};
+use crate::leaf::{CopyNote, LeafCursors, NOTE_LEAVES, Passed};
 use crate::{TOPIC_CURSORS_MAX, TopicId};
 
 pub(super) const COPY_NOTE: u8 = 100;
@@ -17,7 +17,7 @@ struct Body<'a> {
     number: u64,
     /// The second number of `Released`, or the one leaf of a note.
     other: u64,
-    /// The senders of `Ask`, the leaves of `Complete`, or the topics of `Cursors`.
+    /// The senders of `Ask`, the leaves of `Complete`, the topics of `Cursors`, or the stores and numbers of `Passed`.
     senders: Vec<(u64, u64)>,
     /// In `Cursors`: the leaf's store, the released number, and then the members.
     leaves: Vec<u64>,
@@ -48,6 +48,10 @@ pub(super) fn encode(note: &CopyNote) -> Result<Bytes, FrameError> {
             let leaves = [vec![*store, *released], ids(owed)].concat();
             Body { senders, leaves, ..of(10, *events, leaf.0) }
         }
+        CopyNote::Passed(all) => {
+            let (leaves, senders) = all.iter().map(|it| (it.leaf.0, (it.store, it.seq))).unzip();
+            Body { senders, leaves, ..of(11, 0, 0) }
+        }
     };
     written(COPY_NOTE, &body)
 }
@@ -63,6 +67,10 @@ pub(super) fn decode(body: &Bytes) -> Result<Option<CopyNote>, FrameError> {
         let owed = owed.iter().copied().map(NodeId).collect();
         let cursors = LeafCursors { store, released, events: number, topics, owed };
         return Ok(Some(CopyNote::Cursors(NodeId(other), cursors)));
+    }
+    if kind == 11 {
+        let passed = |(leaf, (store, seq))| Passed { leaf: NodeId(leaf), store, seq };
+        return Ok(Some(CopyNote::Passed(leaves.into_iter().zip(senders).map(passed).collect())));
     }
     let leaves = leaves.into_iter().map(NodeId).collect();
     let senders = senders.into_iter().map(|(id, seq)| (NodeId(id), seq)).collect();

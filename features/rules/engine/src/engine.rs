@@ -49,6 +49,8 @@ pub struct Settings {
     pub seat: Seat,
     /// The other members of the pool.
     pub pool: BTreeSet<NodeId>,
+    /// The sites whose readings gather, each with the longest wait of a reading.
+    pub gather_ms: BTreeMap<u64, u64>,
 }
 
 pub struct Engine {
@@ -202,6 +204,11 @@ impl Engine {
         }
         self.settings = settings;
         self.cluster.review();
+    }
+
+    /// Replaces [`Settings::gather_ms`]. No rule needs a turn for that.
+    pub fn set_gathering(&mut self, gather_ms: BTreeMap<u64, u64>) {
+        self.settings.gather_ms = gather_ms;
     }
 
     /// Ends the quarantine of a rule.

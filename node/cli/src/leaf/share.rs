@@ -38,13 +38,14 @@ pub(super) struct Add {
     change: Change,
 }
 
-/// Change the share, the labels or the hub of a leaf
+/// Change the share, the labels, the metering or the hub of a leaf
 ///
 /// A given list replaces the present one. Another hub takes effect at once. If the leaf cannot move by itself, and with --at or --valid, the change waits for a printed join command.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   outpost leaf set site-7 --down 'cmd/site-7/#' --down 'prices/#'
   outpost leaf set site-7 --label region=north --unlabel pilot
+  outpost leaf set site-7 --gather 60s --urgent 'site-7/+/alarm' --budget 50
   outpost leaf set site-7 --hub cloud-2")]
 pub(super) struct Set {
     /// Name of the leaf
@@ -138,6 +139,15 @@ struct Change {
     /// A label, by which rules, settings and releases address sites; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
+    /// Let readings wait for this time and travel together, which saves bytes; at most 30m, 0 for none
+    #[arg(long, value_name = "TIME", value_parser = Times::new("s", "0s", "30m").in_s::<u32>())]
+    gather: Option<u32>,
+    /// Topics that never wait, as the cloud has them; may be repeated, '' for none
+    #[arg(long, value_name = "FILTER")]
+    urgent: Vec<String>,
+    /// Megabytes that the link may carry in a month, 0 for no budget; a higher forecast is a problem
+    #[arg(long, value_name = "MB", value_parser = megabytes)]
+    budget: Option<u64>,
     /// Take effect at once, although members are away or messages wait; those messages may be lost
     #[arg(long)]
     force: bool,
@@ -174,8 +184,7 @@ impl Set {
         let (mut request, options) = self.change.into_request();
         request.labels.extend(self.unlabel.into_iter().map(|key| (key, None)));
         if request == LeafChange::default() {
-            let text =
-                "nothing to change; pass --up, --down, --things, --label, --unlabel or --hub";
+            let text = "nothing to change; pass --up, --down, --things, --label, --unlabel, --gather, --urgent, --budget or --hub";
             return Err(Failure::usage(text));
         }
         options.print(&options.api.fetch(SetLeaf::call().at(&self.name).json(&request))?)
@@ -262,6 +271,9 @@ impl Change {
             up: list(self.up),
             down: list(self.down),
             things: list(self.things),
+            gather_s: self.gather,
+            urgent: list(self.urgent),
+            budget_bytes: self.budget,
             force: self.force,
             at: self.options.at.clone(),
             valid_h,
@@ -308,6 +320,7 @@ fn table(leaf: &LeafInfo) -> String {
     });
     let link = leaf.linked.map(|linked| if linked { "linked" } else { "not linked" }.to_owned());
     let outside = leaf.outside_share.filter(|count| *count > 0);
+    let budget_mb = leaf.budget_bytes as f64 / 1e6;
     let rows = [
         ("leaf", Some(leaf.name.clone())),
         ("hub", Some(leaf.hub.clone())),
@@ -316,6 +329,9 @@ fn table(leaf: &LeafInfo) -> String {
         ("down", Some(words(&leaf.down))),
         ("things", Some(things(&leaf.name, &leaf.things, leaf.things_left_out))),
         ("alike", leaf.alike.then(|| format!("the topics of devices lie below {}/", leaf.name))),
+        ("gather", (leaf.gather_s > 0).then(|| format!("readings wait for {} s", leaf.gather_s))),
+        ("urgent", (!leaf.urgent.is_empty()).then(|| words(&leaf.urgent))),
+        ("budget", (budget_mb > 0.0).then(|| format!("{budget_mb} MB a month"))),
         ("labels", Some(words(&labels))),
         ("dropped", outside.map(|count| format!("{count} outside the share; see `outpost audit`"))),
     ];
@@ -351,4 +367,11 @@ pub(super) fn warn(warnings: &[String]) {
 pub(super) fn label(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
     pair.ok_or("expected a key and a value, like region=north")
+}
+
+/// Returns bytes. Carriers count a megabyte as a million bytes.
+fn megabytes(text: &str) -> Result<u64, &'static str> {
+    let number = text.strip_suffix("MB").unwrap_or(text).trim().parse::<f64>().ok();
+    let bytes = number.filter(|mb| (0.0..1e9).contains(mb)).map(|mb| (mb * 1e6).ceil() as u64);
+    bytes.ok_or("expected a number of megabytes, like 50, or 2000 for 2 GB")
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use outpost_api::leaves::{LeafChange, LeafChanged, LeafInfo, LeafRemoved};
 use outpost_membership::leaf::placement::{InStep, Knocks, PLACEMENT_PREFIX};
 use outpost_membership::leaf::{
-    LEAF_PREFIX, NEXT_LEAF_PREFIX, SITE_CA_PREFIX, check_name, widens_default_share,
+    LEAF_PREFIX, Metering, NEXT_LEAF_PREFIX, SITE_CA_PREFIX, check_name, widens_default_share,
 };
 use outpost_model::share::ShareError;
 use outpost_model::{NodeId, Share};
@@ -128,6 +128,9 @@ impl LeafAdmin {
             labels: leaf.labels.clone(),
             added_wall_ms: leaf.added_wall_ms,
             alike: leaf.alike,
+            gather_s: leaf.metering.gather_s,
+            urgent: leaf.metering.urgent.clone(),
+            budget_bytes: leaf.metering.budget_bytes,
             is_member: present.is_none(),
             next_hub: next.as_ref().map(|next| next.hub.clone()),
             linked: is_own.then(|| self.leaves.link(leaf.id()).is_some_and(|link| link.linked)),
@@ -309,6 +312,7 @@ impl LeafAdmin {
             labels: BTreeMap::new(),
             added_wall_ms: clock::now().wall_ms,
             alike: change.alike,
+            metering: Metering::default(),
         };
         self.changed(&usual, change)
     }
@@ -323,7 +327,12 @@ impl LeafAdmin {
             list(&change.things, leaf.share.things()),
         );
         let hub = change.hub.as_ref().unwrap_or(&leaf.hub).clone();
-        let mut leaf = Leaf { hub, share: share.map_err(invalid)?, ..leaf.clone() };
+        let metering = Metering {
+            gather_s: change.gather_s.unwrap_or(leaf.metering.gather_s),
+            urgent: list(&change.urgent, &leaf.metering.urgent),
+            budget_bytes: change.budget_bytes.unwrap_or(leaf.metering.budget_bytes),
+        };
+        let mut leaf = Leaf { hub, share: share.map_err(invalid)?, metering, ..leaf.clone() };
         for (key, value) in &change.labels {
             if let Some(value) = value {
                 leaf.labels.insert(key.clone(), value.clone());

@@ -5,16 +5,14 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use outpost_actors::shard::{Forgotten, LeafSpec, Shard};
 use outpost_cluster::leaf::join::LEAF_FILE;
-use outpost_membership::leaf::LEAF_PREFIX;
 use outpost_membership::leaf::placement::{
-    Greeting, HUB_PREFIX, HubRow, PLACEMENT_PREFIX, Placement, Welcome,
+    Greeting, HUB_PREFIX, HubRow, PLACEMENT_PREFIX, Welcome,
 };
+use outpost_membership::leaf::{LEAF_PREFIX, Metering};
 use outpost_model::{NodeId, Share};
 use outpost_registry::Down;
-use outpost_shadow::LeafShare;
 use outpost_sites::POLICY_ROWS;
 use outpost_store::disk::DiskStore;
 use outpost_store::{Op, Space, Store};
@@ -22,9 +20,10 @@ use tracing::{error, info, warn};
 
 use super::hubs::{hub_rows, lag_of};
 use super::policies;
+use super::table::TableReader;
 use crate::cluster::links::Links;
 use crate::config::Config;
-use crate::leaves::{Leaf, LeafTable, Leaves};
+use crate::leaves::{Difference, Leaf, LeafTable, Leaves};
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
 use crate::shadow::{ShadowHandle, Sites};
@@ -41,17 +40,13 @@ pub(crate) struct Follower {
     data_thread: DataThreadHandle,
     shadows: ShadowHandle,
     pub(super) links: Links,
-    /// The rows of the table in the order of their keys, so that only changed rows are read again.
-    rows: tokio::sync::Mutex<Vec<Known>>,
+    applied: tokio::sync::Mutex<Applied>,
 }
 
-#[derive(Clone)]
-struct Known {
-    /// The leaf's row and its placement.
-    values: (Bytes, Option<Bytes>),
-    /// With its present hub.
-    leaf: Arc<Leaf>,
-    can_move: bool,
+struct Applied {
+    reader: TableReader,
+    /// Whether this node was a standby when the shard got the present table. `None`: the shard needs the whole table.
+    as_standby: Option<bool>,
 }
 
 /// The row of a leaf at its start: from its last link, or from its joining. `None` at a member.
@@ -67,7 +62,9 @@ pub(crate) fn own_row(config: &Config, store: &DiskStore) -> Option<Leaf> {
     let latest = rows.filter(|row| row.name == name).max_by_key(|row| row.added_wall_ms);
     let share = Share::default();
     let labels = std::collections::BTreeMap::new();
-    Some(latest.unwrap_or(Leaf { name, hub, share, labels, added_wall_ms: 0, alike: false }))
+    let metering = Metering::default();
+    let unknown = Leaf { name, hub, share, labels, added_wall_ms: 0, alike: false, metering };
+    Some(latest.unwrap_or(unknown))
 }
 
 impl Follower {
@@ -89,11 +86,11 @@ impl Follower {
         registry
             .send_down(Down::all(HUB_PREFIX).depends_on(|row| row.key().starts_with(HUB_PREFIX)));
         registry.keep_while_hub_lags(id, lag_of);
-        let rows = if leaves.is_leaf() { Vec::new() } else { read_rows(registry, &[]) };
-        leaves.set_table(table(&rows));
+        let mut reader = TableReader::default();
+        leaves.set_table(if leaves.is_leaf() { Arc::default() } else { reader.read(registry) });
         shadows.set_sites(match leaves.own() {
             Some(own) => own_site(registry, &own),
-            None => sites(&rows),
+            None => Sites::Member(leaves.all()),
         });
         Arc::new(Self {
             leaves: leaves.clone(),
@@ -102,7 +99,7 @@ impl Follower {
             data_thread: data_thread.clone(),
             shadows: shadows.clone(),
             links: links.clone(),
-            rows: rows.into(),
+            applied: Applied { reader, as_standby: None }.into(),
         })
     }
 
@@ -121,48 +118,61 @@ impl Follower {
                 _ = placements.changed() => {}
                 _ = hubs.changed() => {}
                 _ = policies.changed() => {}
-                () = self.leaves.reapply().notified() => {}
+                () = self.leaves.reapply().notified() => self.applied.lock().await.as_standby = None,
             }
         }
     }
 
     /// Puts the present rows in force. `false`: the call has to be repeated.
     pub async fn apply(&self) -> bool {
-        let mut known = self.rows.lock().await;
+        let mut applied = self.applied.lock().await;
         if let Some(own) = self.leaves.own() {
             return self.set_hub(own).await;
         }
-        let rows = read_rows(&self.registry, &known);
+        let before = self.leaves.all();
+        let after = applied.reader.read(&self.registry);
         let me = self.leaves.node_name();
         let is_standby = self.registry.get(&format!("{HUB_PREFIX}{me}")).is_some();
-        let kept = rows.iter().filter(|row| row.leaf.hub == me || (is_standby && row.can_move));
-        let spec = |Known { leaf, can_move, .. }: &Known| LeafSpec {
-            was_linked: *can_move,
+        let is_whole = applied.as_standby.take() != Some(is_standby);
+        let difference = Difference::between(&before, &after);
+        let given = if is_whole { after.values().collect() } else { difference.changed.clone() };
+        let can_move = |leaf: &Leaf| applied.reader.can_move(leaf.id());
+        let (kept, left): (Vec<_>, Vec<_>) =
+            given.into_iter().partition(|leaf| leaf.hub == me || (is_standby && can_move(leaf)));
+        let spec = |leaf: &Arc<Leaf>| LeafSpec {
+            was_linked: can_move(leaf),
             id: leaf.id(),
             name: leaf.name.clone(),
             share: leaf.share.clone(),
             standby_for: (leaf.hub != me).then(|| leaf.hub_id()),
         };
-        let specs = kept.map(spec).collect();
-        let names = rows.iter().map(|row| (row.leaf.id(), row.leaf.name.clone())).collect();
-        if self
-            .data_thread
-            .with(move |shard, now| {
-                shard.name_leaves(names);
+        let specs = kept.into_iter().map(spec).collect();
+        let gone: Vec<_> = left.iter().chain(&difference.gone).map(|leaf| leaf.id()).collect();
+        let has_news = is_whole || !(difference.changed.is_empty() && gone.is_empty());
+        let names =
+            has_news.then(|| after.iter().map(|(id, leaf)| (*id, leaf.name.clone())).collect());
+        let standbys = self.other_hubs().map(|(name, _)| NodeId::from_name(&name)).collect();
+        let give = move |shard: &mut Shard, now| {
+            shard.set_standbys(standbys);
+            names.into_iter().for_each(|names| shard.name_leaves(names));
+            if is_whole {
                 shard.set_leaves(specs, now);
-            })
-            .await
-            .is_err()
-        {
+            } else {
+                shard.change_leaves(specs, &gone, now);
+            }
+        };
+        if self.data_thread.with(give).await.is_err() {
             return false;
         }
-        self.shadows.set_sites(sites(&rows));
-        let before = self.leaves.all();
-        self.leaves.set_table(table(&rows));
-        *known = rows;
+        self.shadows.set_sites(Sites::Member(Arc::clone(&after)));
+        self.leaves.set_table(Arc::clone(&after));
         self.links.close_outdated();
-        self.follow_changes(&before);
-        self.forget_former_members().await
+        let visited = if is_whole { before.values().collect() } else { difference.gone };
+        visited.iter().chain(&difference.changed).for_each(|leaf| self.forget_unless_own(leaf));
+        report_conflicts(&difference.changed, &before, &after);
+        let is_done = self.forget_former_members().await;
+        applied.as_standby = is_done.then_some(is_standby);
+        is_done
     }
 
     /// At a leaf: the first words on a connection.
@@ -184,7 +194,7 @@ impl Follower {
 
     /// At a leaf: takes the row with which a link begins.
     pub async fn take_welcome(&self, welcome: Welcome) -> bool {
-        let _in_order = self.rows.lock().await;
+        let _in_order = self.applied.lock().await;
         let row = Arc::new(welcome.row);
         if let Some(former) = self.leaves.own().filter(|own| own.hub != row.hub) {
             info!("the hub of this leaf is {} now, and was {}", row.hub, former.hub);
@@ -205,27 +215,17 @@ impl Follower {
         self.shadows.set_sites(own_site(&self.registry, &own));
         let set = move |shard: &mut Shard, now| {
             shard.set_hub(own.hub_id(), &own.hub, own.share.clone(), now);
+            shard.set_added_wait(own.metering.added_wait_ms());
         };
         self.data_thread.with(set).await.is_ok()
     }
 
-    /// Drops the figures of leaves that are gone, and reports shares that two members have given out during a cut.
-    fn follow_changes(&self, before: &LeafTable) {
-        let all = self.leaves.all();
-        let cluster = self.leaves.cluster();
-        for (id, leaf) in before {
-            if let Some(cluster) = cluster.as_ref().filter(|_| !self.leaves.is_hub_of(&leaf.name)) {
-                cluster.forget_leaf(*id);
-                cluster.forget(*id); // it may have been a member once
-            }
-        }
-        let is_new = |(id, leaf): &(&NodeId, &Arc<Leaf>)| {
-            before.get(id).is_none_or(|it| it.share != leaf.share)
-        };
-        for (_, leaf) in all.iter().filter(is_new) {
-            if let Some(conflict) = all.values().find_map(|other| leaf.conflict(other)) {
-                error!("leaf {}: {conflict} (outpost leaf set)", leaf.name);
-            }
+    /// Drops the figures of a leaf that is gone, or has another hub.
+    fn forget_unless_own(&self, leaf: &Leaf) {
+        if let Some(cluster) = self.leaves.cluster().filter(|_| !self.leaves.is_hub_of(&leaf.name))
+        {
+            cluster.forget_leaf(leaf.id());
+            cluster.forget(leaf.id()); // it may have been a member once
         }
     }
 
@@ -241,46 +241,17 @@ impl Follower {
     }
 }
 
-/// A row that cannot be read leaves its leaf as it was, because the hub drops the queue of a leaf that is gone.
-fn read_rows(registry: &Registry, known: &[Known]) -> Vec<Known> {
-    let read = |(key, value): (String, Bytes)| {
-        let name = &key[LEAF_PREFIX.len()..];
-        let at = known.binary_search_by(|row| row.leaf.name.as_str().cmp(name));
-        let before = at.ok().map(|at| &known[at]);
-        let values = (value, registry.get(&format!("{PLACEMENT_PREFIX}{name}")));
-        if let Some(same) = before.filter(|row| row.values == values) {
-            return Some(same.clone());
+/// Two members may have given out the same share during a cut.
+fn report_conflicts(changed: &[&Arc<Leaf>], before: &LeafTable, all: &LeafTable) {
+    for leaf in changed {
+        if before.get(&leaf.id()).is_none_or(|old| old.share != leaf.share)
+            && let Some(conflict) = all.values().find_map(|other| leaf.conflict(other))
+        {
+            error!("leaf {}: {conflict} (outpost leaf set)", leaf.name);
         }
-        match Leaf::decode(&values.0) {
-            Ok(leaf) if leaf.name == name => {
-                let placement = values.1.as_ref().and_then(|it| serde_json::from_slice(it).ok());
-                let placed = placement.and_then(|placement: Placement| placement.apply(&leaf));
-                let can_move = placed.is_some();
-                return Some(Known { values, leaf: Arc::new(placed.unwrap_or(leaf)), can_move });
-            }
-            Ok(leaf) => error!("registry: skipped {key}, which describes {}", leaf.name),
-            Err(why) => error!("registry: skipped {key}: {why}"),
-        }
-        before.cloned()
-    };
-    registry.scan(LEAF_PREFIX, None, usize::MAX).into_iter().filter_map(read).collect()
-}
-
-fn table(rows: &[Known]) -> LeafTable {
-    let mut table = LeafTable::new();
-    table.extend(rows.iter().map(|row| (row.leaf.id(), Arc::clone(&row.leaf))));
-    table
+    }
 }
 
 fn own_site(registry: &Registry, own: &Leaf) -> Sites {
     Sites::Leaf(own.hub_id(), own.share.clone(), policies::of_hub(registry, &own.hub))
-}
-
-fn sites(rows: &[Known]) -> Sites {
-    let share = |Known { leaf, .. }: &Known| LeafShare {
-        leaf: leaf.id(),
-        hub: leaf.hub_id(),
-        share: leaf.share.clone(),
-    };
-    Sites::Member(rows.iter().map(share).collect())
 }

@@ -16,6 +16,7 @@ mod line;
 mod members;
 mod pace;
 mod policies;
+mod table;
 
 pub(crate) use admin::{LeafAdmin, Refusal};
 pub(crate) use follow::{Follower, own_row};

@@ -40,7 +40,8 @@ section! {
         /// Memory for the newest values of all devices, and for the learned intervals of their topics. Above it, checks read only the
         /// newest message, and a device has one interval for all topics (`outpost_fleet_values_left_out_total`). The times and
         /// qualities of the values may take twice as much again, at 28 bytes a value, and 56 more for a temperature or a humidity.
-        pub values_bytes_max: usize = 33_554_432, if Range(0, 4_000_000_000);
+        /// Left out: an eighth of `limits.memory_bytes_max`, and at least 32 MiB.
+        pub values_bytes_max: Option<usize> = None, if Range(0, 4_000_000_000);
         /// What becomes of devices that describe themselves for Home Assistant, or by Tasmota's discovery or Sparkplug.
         /// `list`: they are listed and raise no events. `alarm`: they raise events like any other device.
         pub discovery: Discovery = Discovery::Alarm;

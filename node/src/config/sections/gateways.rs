@@ -63,7 +63,7 @@ section! {
         /// next message; higher: requests go to a sleeping device.
         pub awake_s: u32 = 93, if Range(1, 86_400);
         /// Registrations of each listener. Further devices get 5.03 (`outpost_lwm2m_registrations`).
-        pub registrations_max: usize = 50_000, if Range(1, 10_000_000), applies Now;
+        pub registrations_max: usize = 250_000, if Range(1, 10_000_000), applies Now;
         /// Address at which devices reach a CoAP listener for firmware, such as `coaps://gateway.example:5684`. Left
         /// out, or not supported by a device: it gets a URL below `firmware.url`.
         pub firmware_url: Option<String> = None, applies Now;

@@ -19,6 +19,6 @@ section! {
         pub group_rate_max: u32 = 1_000, if Range(1, 10_000_000), applies Now;
         /// Devices with a status. Offline ones make room, and further ones get 503
         /// (`outpost_heartbeat_refused_total`). Higher: more memory and larger snapshots.
-        pub tracked_max: usize = 100_000, if Range(1, 1_000_000), applies Now;
+        pub tracked_max: usize = 250_000, if Range(1, 1_000_000), applies Now;
     }
 }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::Supervisor;
 use super::links::with_share;
-use crate::leaves::LeafTable;
+use crate::leaves::{Difference, LeafTable};
 use crate::registry::Registry;
 use crate::things::Things;
 
@@ -43,21 +43,25 @@ impl Supervisor {
     pub(super) async fn follow_leaves(&self) {
         let mut leaves = self.leaves.watch();
         let mut before = self.leaves.all();
+        set_hubs(&mut self.health(), &before);
         leaves.mark_changed();
         while leaves.changed().await.is_ok() {
             let after = leaves.borrow_and_update().clone();
+            let Difference { changed, gone } = Difference::between(&before, &after);
             let health = &mut *self.health();
-            for (id, old) in &*before {
-                match after.get(id) {
-                    Some(new) if new.share == old.share => {}
-                    Some(new) => with_share(new, |share| health.handle_new_share(share)),
-                    None => health.forget_nodes(&|name| name == old.name),
+            gone.iter().for_each(|old| health.forget_nodes(&|name| name == old.name));
+            for new in changed {
+                match before.get(&new.id()) {
+                    Some(old) if new.share == old.share => {}
+                    Some(_) => with_share(new, |share| health.handle_new_share(share)),
+                    // The report of a leaf may have reached this member before its row.
+                    None => _ = self.unread_leaves.0.lock().insert(new.name.clone()),
                 }
+                health.set_hub(&new.name, &new.hub);
             }
-            set_hubs(health, &after);
-            // The report of a leaf may have reached this member before its row.
-            let new = after.iter().filter(|(id, _)| !before.contains_key(id));
-            self.unread_leaves.0.lock().extend(new.map(|(_, leaf)| leaf.name.clone()));
+            if !gone.is_empty() {
+                set_hubs(health, &after);
+            }
             before = after;
             self.things.wake();
         }

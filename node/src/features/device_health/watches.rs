@@ -88,12 +88,17 @@ pub(super) fn settings(config: &Config, watches: &Watches) -> Settings {
         repeats: keys.repeats,
         give_up_after_ms: ms(keys.give_up_after_s),
         watched_max: keys.watched_max,
-        values_bytes_max: keys.values_bytes_max,
+        values_bytes_max: keys.values_bytes_max.unwrap_or_else(|| usual_values_bytes(config)),
         check_keys: watches.all.iter().flat_map(|it| &it.checks).map(|check| check.key).collect(),
         fleeting_keys: watches.fleeting_keys.clone(),
         checked_values: watches.checked_values.clone(),
         value_rules: watches.all.iter().map(|watch| watch.value_rules.clone()).collect(),
     }
+}
+
+fn usual_values_bytes(config: &Config) -> usize {
+    let share = usize::try_from(config.limits.memory_budget() / 8).unwrap_or(usize::MAX);
+    share.max(Settings::default().values_bytes_max)
 }
 
 pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {

@@ -19,7 +19,7 @@ mod surroundings;
 mod wired;
 mod wiring;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -330,5 +330,12 @@ fn settings(config: &Config, leaves: &Leaves, registry: &Registry) -> Settings {
         takeover_ms: limits.takeover_s as u64 * 1_000,
         seat: jobs::seat(config, leaves),
         pool: others.map(NodeId::from_name).collect(),
+        gather_ms: gather_ms(leaves),
     }
+}
+
+fn gather_ms(leaves: &Leaves) -> BTreeMap<u64, u64> {
+    let all = leaves.all();
+    let waits = all.iter().map(|(id, leaf)| (id.0, leaf.metering.gather_ms()));
+    waits.filter(|(_, wait_ms)| *wait_ms > 0).collect()
 }

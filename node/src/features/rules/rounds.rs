@@ -21,6 +21,7 @@ use tracing::info;
 use super::surroundings::NodeSurroundings;
 use super::{ROWS, RuleFeature, Shared, settings};
 use crate::config::{Config, Durability};
+use crate::leaves::LeafTable;
 use crate::mqtt::data_thread::Durable;
 use crate::reload::LiveConfig;
 use crate::system::clock;
@@ -40,6 +41,7 @@ struct Sources {
     rows: watch::Receiver<u64>,
     rows_of_hub: watch::Receiver<u64>,
     pool: watch::Receiver<u64>,
+    leaves: watch::Receiver<Arc<LeafTable>>,
     modules: watch::Receiver<Catalog>,
     live: LiveConfig,
     /// The wait for a commit that a slow or stalled disk has not taken yet.
@@ -83,6 +85,7 @@ impl RuleFeature {
             rows: self.0.registry.watch(ROWS),
             rows_of_hub: self.0.registry.watch(outpost_sites::RULE_ROWS),
             pool: self.0.registry.watch(OFFER_ROWS),
+            leaves: self.0.leaves.watch(),
             modules: self.0.modules.clone(),
             live: self.0.live.clone(),
             unwritten: None,
@@ -269,6 +272,10 @@ impl RuleFeature {
             let settings = self.0.settings(&sources.live.borrow());
             self.open_sink_feeds(&settings).await?;
             self.briefly(|running| running.engine.set_settings(settings)).await;
+        }
+        if news(&mut sources.leaves).is_some() {
+            let gather_ms = super::gather_ms(&self.0.leaves);
+            self.briefly(|running| running.engine.set_gathering(gather_ms)).await;
         }
         if let Some(catalog) = news(&mut sources.modules) {
             self.briefly(move |running| running.engine.set_modules(&catalog)).await;

@@ -5,6 +5,7 @@
 //!  member:  registry + figures (own, or by a query to each hub) ─▶ routes, metrics
 //! ```
 
+mod budget;
 mod figures;
 mod reporting;
 mod requests;
@@ -56,6 +57,8 @@ struct Sites {
     store: Weak<DiskStore>,
     /// At a leaf: the messages that its outbox has dropped lately, as of the last look.
     dropped: Mutex<Option<u64>>,
+    /// At a leaf: the bytes of its link in this month and their forecast, as of the last look.
+    month: Mutex<Option<(u64, u64)>>,
 }
 
 impl Configured for SitesFeature {}
@@ -77,6 +80,7 @@ impl SitesFeature {
             reads: Mutex::default(),
             store: Arc::downgrade(node.store),
             dropped: Mutex::default(),
+            month: Mutex::default(),
         });
         node.peers.serve(figures::SUBJECT, Arc::<Sites>::downgrade(&sites));
         let (tasks, counted) = Default::default();
@@ -114,7 +118,8 @@ impl Feature for SitesFeature {
     }
 
     fn problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
-        Box::pin(ready(Vec::from_iter(self.sites.dropped.lock().map(dropped_for_hub))))
+        let dropped = self.sites.dropped.lock().map(dropped_for_hub);
+        Box::pin(ready(dropped.into_iter().chain(self.sites.budget_problem()).collect()))
     }
 
     fn fleet_problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
@@ -130,6 +135,9 @@ impl Feature for SitesFeature {
         }
         let meter: &mut dyn Meter = meter;
         meter.set_by("sites.sites", "state", SiteState::WORDS.into_iter().zip(*counts));
+        let (used, forecast) = self.sites.month.lock().unwrap_or_default();
+        meter.set("sites.month_bytes", used);
+        meter.set("sites.month_forecast_bytes", forecast);
         Box::pin(ready(()))
     }
 }

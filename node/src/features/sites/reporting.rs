@@ -30,7 +30,7 @@ const BACKLOG_LOOK: Duration = Duration::from_secs(4);
 /// An outbox is a backlog from so many messages on, if the oldest has waited for so many milliseconds.
 const BACKLOG_FROM: (u64, u64) = (100, 3_000);
 
-/// The key of a leaf's [`Drops`] in `Space::Meta`.
+/// The key of a leaf's [`Drops`] in `Space::Meta`. Without this row, all drops of the store count as recent.
 const DROPS_ROW: &str = "leaf-drops";
 
 impl Sites {
@@ -43,13 +43,15 @@ impl Sites {
         let mut settings = watch("config/");
         let mut hubs = watch(HUB_PREFIX);
         let mut live = self.live.clone();
-        let mut drops = Drops::new(self.stored_drops().as_deref(), clock::now().mono_ms);
+        let mut drops = Drops::new(self.stored(DROPS_ROW).as_deref(), clock::now().mono_ms);
+        let mut month = self.stored_month();
         loop {
             // Changes come in bursts.
             if wait < beat::BEAT {
                 sleep(FIRST_LOOK).await;
             }
             self.count_drops(&mut drops).await;
+            self.count_bytes(&mut month);
             let is_stalled = self.is_stalled();
             let Some(problems) = self.leaves.own_problems().await else {
                 wait = FIRST_LOOK;
@@ -122,9 +124,8 @@ impl Sites {
         self.store.upgrade().is_some_and(|store| store.stall_or_hang().is_some())
     }
 
-    /// Without this row, all drops of the store count as recent.
-    fn stored_drops(&self) -> Option<Bytes> {
-        self.store.upgrade()?.get(Space::Meta, DROPS_ROW.as_bytes()).ok()?
+    pub(super) fn stored(&self, key: &str) -> Option<Bytes> {
+        self.store.upgrade()?.get(Space::Meta, key.as_bytes()).ok()?
     }
 
     async fn count_drops(&self, drops: &mut Drops) {
@@ -134,7 +135,7 @@ impl Sites {
             drops.count(count, now_ms);
         }
         let row = Bytes::from(drops.row(now_ms));
-        if self.stored_drops().as_ref() != Some(&row)
+        if self.stored(DROPS_ROW).as_ref() != Some(&row)
             && let Some(store) = self.store.upgrade()
         {
             // A store that cannot write is a problem of its own, and the next look tries again.

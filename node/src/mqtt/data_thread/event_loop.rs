@@ -211,9 +211,11 @@ impl EventLoop {
                     self.worker.accept(Established { origin, stream, permit });
                 }
                 Poll::Ready(Some(command)) => {
-                    if let Command::PeerFrames(_, frames, _) = &command {
-                        done += frames.len();
-                    }
+                    done += match &command {
+                        Command::PeerFrames(_, frames, _) => frames.len(),
+                        Command::Several(all) => all.len() / 3, // a request has three
+                        _ => 0,
+                    };
                     data_thread.command(command);
                 }
             }

@@ -56,6 +56,8 @@ pub enum Command {
     Stepped(ConnId, Box<dyn Method>, Step),
     /// From a service: acknowledge the request with this number.
     AckRequest(u64, ReasonCode),
+    /// From a service: publishes and acknowledgements that share one wake-up.
+    Several(Vec<Command>),
     /// From a service: it has started anew. Earlier requests stay unanswered.
     ServiceStarted(Service, oneshot::Sender<()>),
     /// From a link: it is up. The number names the link.

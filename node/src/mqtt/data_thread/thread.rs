@@ -383,6 +383,7 @@ impl DataThread {
         let now = now();
         match command {
             Command::Synced | Command::Stop(_) | Command::Attach(..) | Command::Listen(_) => {}
+            Command::Several(all) => all.into_iter().for_each(|one| self.command(one)),
             Command::StoreFailed(cause) => {
                 self.shard.borrow_mut().store_failed(cause, now);
                 // Pending work will not become durable. Dropping the senders reports that.

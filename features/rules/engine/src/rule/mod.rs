@@ -25,7 +25,7 @@ pub(crate) use turn::{Round, event_of};
 use self::share::Share;
 use self::timers::Timers;
 use crate::aside::Aside;
-use crate::backlog::Progress;
+use crate::backlog::{LongestGathering, Progress};
 use crate::cluster::Cluster;
 use crate::placement::Spot;
 use crate::request::Congestion;
@@ -73,6 +73,7 @@ pub(crate) struct Rule {
     pub wake_ms: Option<u64>,
     pub strikes: Strikes,
     progress: Progress,
+    gathering: LongestGathering,
     pub congestion: Option<Congestion>,
     /// The reason why the last turn could not read or evaluate.
     pub obstacle: Option<String>,
@@ -134,6 +135,7 @@ impl Rule {
             wake_ms: None,
             strikes: Strikes::default(),
             progress: Progress::default(),
+            gathering: LongestGathering::default(),
             congestion: None,
             obstacle: None,
             aside,

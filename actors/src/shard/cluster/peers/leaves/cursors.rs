@@ -98,6 +98,11 @@ impl Shard {
         let link = self.peers.leaf_link_mut(leaf);
         let Some(link) = link.filter(|link| link.fetch == Some(Fetch::Asked(from))) else { return };
         link.fetch = Some(Fetch::Answered(from));
+        link.passed.take_if(|_| cursors.store != 0);
+        self.continue_behind(leaf, cursors);
+    }
+
+    pub(super) fn continue_behind(&mut self, leaf: NodeId, cursors: LeafCursors) {
         let LeafCursors { store, released, events, topics, owed } = cursors;
         if store == 0 || self.peers.all.get(&leaf).is_none_or(Peer::is_up) {
             return;

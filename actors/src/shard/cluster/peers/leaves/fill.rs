@@ -283,6 +283,10 @@ impl Shard {
         from: NodeId,
         note: CopyNote,
     ) -> Result<(), String> {
+        if let CopyNote::Passed(all) = note {
+            self.peers.take_passed(from, all);
+            return Ok(());
+        }
         self.peers.leaves.order.sources.insert(from);
         match note {
             CopyNote::Fetch { leaf, after } => self.outboxes().send_copies(from, leaf, after),

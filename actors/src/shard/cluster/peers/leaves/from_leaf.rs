@@ -29,7 +29,7 @@ const PUBLISHER_BYTES: usize = 128;
 
 impl Peers {
     /// At a leaf: adds the client id to a message that goes up, for the rules and sinks of the hub. An id that this node has
-    /// assigned would tell them nothing.
+    /// assigned would tell them nothing. It stays empty, which still tells the link that a client has published the message.
     pub(crate) fn name_publisher(
         &self,
         hub: NodeId,
@@ -38,10 +38,11 @@ impl Peers {
         sessions: &Sessions,
     ) {
         let client_id = from.and_then(|from| sessions.get(from)).map(SessionSlot::client_id);
-        if let Some(client_id) = client_id.filter(|id| is_publisher(id))
+        if let Some(client_id) = client_id
             && self.share_of(hub).is_some_and(|share| share.is_up(&message.topic))
         {
-            message.properties.get_or_insert_default().publisher = Some(client_id);
+            let named = if is_publisher(&client_id) { client_id } else { ByteString::new() };
+            message.properties.get_or_insert_default().publisher = Some(named);
         }
     }
 
@@ -244,7 +245,7 @@ impl Shard {
 }
 
 fn is_publisher(client_id: &str) -> bool {
-    client_id.len() <= PUBLISHER_BYTES
+    (1..=PUBLISHER_BYTES).contains(&client_id.len())
         && !client_id.starts_with(outpost_model::ASSIGNED_ID_PREFIX)
         && !client_id.contains(char::is_control)
 }

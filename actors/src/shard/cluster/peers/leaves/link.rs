@@ -152,6 +152,7 @@ impl Shard {
             return false;
         }
         self.leaf_link_down(id);
+        self.continue_behind_passed(id);
         if self.peers.leaf_link(id).is_some_and(|link| link.shadow_topics.is_none()) {
             self.review_shadow_topics();
         }

@@ -23,6 +23,7 @@ mod interest;
 mod link;
 mod names;
 mod order;
+mod passed;
 mod qos0;
 mod release;
 mod returning;
@@ -36,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use outpost_membership::interest::LocalInterest;
-use outpost_membership::leaf::{Origins, ShadowTopics};
+use outpost_membership::leaf::{Origins, Passed, ShadowTopics};
 use outpost_model::{MessageId, NodeId, Now, Share};
 use outpost_store::Space;
 
@@ -89,6 +90,10 @@ pub(crate) struct Leaves {
     order: order::Order,
     /// The leaves of which this node is a standby.
     standbys: usize,
+    /// The members that can take over the leaves of this node.
+    other_hubs: Vec<NodeId>,
+    /// At a leaf: the time for which gathering may delay an acknowledgement of the hub.
+    added_wait_ms: u64,
     /// The first ids of the latest messages that have crossed a hub.
     origins: Origins,
     seen: seen::Seen,
@@ -160,6 +165,8 @@ pub(crate) struct LeafLink {
     can_move: bool,
     fetch: Option<cursors::Fetch>,
     routed: Option<Box<cursors::Routed>>,
+    /// The last release that another hub has told of, until the leaf links here.
+    passed: Option<Passed>,
     /// By standby.
     gaps: BTreeMap<NodeId, gaps::Gap>,
 }
@@ -192,6 +199,7 @@ impl LeafLink {
             can_move: false,
             fetch: None,
             routed: None,
+            passed: None,
             gaps: BTreeMap::new(),
         }
     }
@@ -205,6 +213,11 @@ impl Peers {
     /// The hub, if this node is a leaf.
     pub(crate) fn hub(&self) -> Option<NodeId> {
         self.leaves.hub
+    }
+
+    /// The time for which a peer may delay its acknowledgements beyond the usual.
+    pub(crate) fn added_wait_ms(&self, id: NodeId) -> u64 {
+        if self.hub() == Some(id) { self.leaves.added_wait_ms } else { 0 }
     }
 
     /// Whether this node is a hub or a leaf.
@@ -292,14 +305,22 @@ impl Shard {
     /// Sets the leaves of which this node is the hub or a standby. A leaf that is missing is removed, and its outbox is dropped.
     /// The link of a removed leaf, or of one with another share or hub, counts as down. The table is stored.
     pub fn set_leaves(&mut self, leaves: Vec<LeafSpec>, now: Now) {
-        self.set_now(now);
         if self.peers.hub().is_some() && leaves.is_empty() {
             return;
         }
         let named: BTreeSet<NodeId> = leaves.iter().map(|leaf| leaf.id).collect();
         let is_gone = |id: &NodeId| !named.contains(id) || self.peers.hub() == Some(*id);
-        for id in self.peers.all.outer.keys().copied().filter(is_gone).collect::<Vec<_>>() {
-            self.remove_leaf_link(id);
+        let gone: Vec<_> = self.peers.all.outer.keys().copied().filter(is_gone).collect();
+        self.change_leaves(leaves, &gone, now);
+    }
+
+    /// Like [`Shard::set_leaves`], but the leaves that neither list has stay as they are.
+    pub fn change_leaves(&mut self, leaves: Vec<LeafSpec>, gone: &[NodeId], now: Now) {
+        self.set_now(now);
+        for id in gone {
+            if self.peers.all.outer.contains_key(id) {
+                self.remove_leaf_link(*id);
+            }
         }
         for LeafSpec { id, name, share, standby_for, was_linked } in leaves {
             if self.peers.contains(id) {
@@ -318,6 +339,11 @@ impl Shard {
         }
         self.retained.index_shares();
         self.settle();
+    }
+
+    /// At a leaf: the link gathers readings, so the outbox may stand still for this much longer.
+    pub fn set_added_wait(&mut self, added_wait_ms: u64) {
+        self.peers.leaves.added_wait_ms = added_wait_ms;
     }
 
     /// Makes this node a leaf of a hub. It forgets all members and the data of other nodes outside the share. The messages for an
@@ -409,7 +435,9 @@ impl Shard {
             return;
         }
         let mut releasing = std::mem::take(&mut self.peers.leaves.releasing);
+        let looked_at = Vec::from_iter(releasing.iter().copied());
         releasing.retain(|leaf| self.releases().release_to_leaf(*leaf));
+        self.peers.tell_standbys(&looked_at, &mut self.journal);
         self.peers.leaves.releasing.append(&mut releasing);
         self.former_shares_timeout();
         self.outboxes().fill_timeout();

@@ -105,7 +105,7 @@ impl Releases<'_> {
         link.release.waits = waits;
         link.release.unseen += 1;
         let is_many = link.release.unseen >= ROUND_MESSAGES;
-        if is_waiting || is_many {
+        if is_waiting || is_many || !self.peers.leaves.other_hubs.is_empty() {
             self.peers.leaves.look_at(leaf, self.now);
         }
         if is_many {
