@@ -14,10 +14,17 @@ const UPDATE: &str = "$aws/things/a-1/shadow/update";
 const ACCEPTED: &str = "$aws/things/a-1/shadow/update/accepted";
 const GOT: &str = "$aws/things/a-1/shadow/get/accepted";
 
+fn with_ten_in_flight(queue_bytes_max: usize) -> World {
+    World::with(1, |config| {
+        config.shadow_in_flight_max = 10;
+        config.shadow_queue_bytes_max = queue_bytes_max;
+    })
+}
+
 #[test]
 fn queued_reports_wait_in_their_order_and_delay_no_other_client() {
     for (connect, qos) in [(v5("a-1"), 1), (v4("a-1"), 1), (v5("a-1"), 0)] {
-        let mut world = World::with(1, |config| config.shadow_queue_bytes_max = 8_000);
+        let mut world = with_ten_in_flight(8_000);
         let device = world.connect(connect);
         let other = world.connect(v5("other"));
         burst(&mut world, device, 200, qos);
@@ -33,7 +40,7 @@ fn queued_reports_wait_in_their_order_and_delay_no_other_client() {
 
 #[test]
 fn the_reports_of_a_client_delay_none_of_its_messages_and_outlast_its_connection() {
-    let mut world = World::new();
+    let mut world = with_ten_in_flight(1 << 20);
     let device = world.connect(v5("a-1"));
     let reader = subscriber(&mut world, 0, "alarm", 0);
     burst(&mut world, device, 200, 0);
@@ -82,7 +89,7 @@ fn a_repeated_qos_2_request_runs_after_a_crash_unless_it_was_answered() {
 
 #[test]
 fn no_request_for_the_same_thing_and_no_puback_overtakes_a_queue() {
-    let mut world = World::new();
+    let mut world = with_ten_in_flight(1 << 20);
     let device = world.connect(v5("a-1"));
     let other = world.connect(v5("other"));
     let reader = subscriber(&mut world, 0, "alarm", 0);
@@ -129,7 +136,7 @@ fn a_crowd_that_fills_all_queues_keeps_its_alarms_and_last_reports() {
 
 #[test]
 fn a_full_disk_lets_the_live_messages_of_a_waiting_client_pass() {
-    let mut world = World::with(1, |config| config.shadow_queue_bytes_max = 1_000);
+    let mut world = with_ten_in_flight(1_000);
     let device = world.connect(v5("a-1"));
     let reader = subscriber(&mut world, 0, "live", 0);
     burst(&mut world, device, 20, 0);

@@ -129,7 +129,7 @@ fn a_push_replaces_whole_sections_and_yields_to_flags() {
         |text| Config::load_files(&own, Some(&File::of_text("push", text)), &sources, HOOKS.check);
     let Config { limits, security, .. } =
         load("[limits]\nretained_max = 2\nshadows_max = 2").unwrap().config;
-    assert_eq!((limits.sessions_max, limits.retained_max, limits.shadows_max), (100_000, 2, 3));
+    assert_eq!((limits.sessions_max, limits.retained_max, limits.shadows_max), (250_000, 2, 3));
     assert_eq!(security.acl.len(), 1);
     for text in ["[node]", "[listen.http]", "listener = []", "[cluster]", "[hardware]", "[log]"] {
         assert!(load(text).err().unwrap().to_string().contains("belongs to one node"), "{text}");
@@ -141,7 +141,7 @@ fn is_as_closed(old: &Config, new: &Config) -> bool {
     let rules = &new.security.acl;
     new.listen == old.listen
         && new.limits.queue_full == old.limits.queue_full
-        && [1_234, 100_000].contains(&new.limits.sessions_max)
+        && [1_234, 250_000].contains(&new.limits.sessions_max)
         && new.security.user.iter().all(|user| old.security.user.contains(user))
         && rules.iter().all(|rule| old_rules.contains(rule))
         && rules.iter().any(|rule| rule.effect == Effect::Deny)
