@@ -16,6 +16,7 @@ import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import count
+from pathlib import Path
 from typing import Any
 
 import packets
@@ -44,8 +45,8 @@ def enter_namespaces() -> None:
 class Machine:
     """A folder from `outpost init` or `outpost leaf join`, with ports of its own."""
 
-    def __init__(self, name: str) -> None:
-        self.name, self.folder = name, FOLDER / name
+    def __init__(self, name: str, binary: Path | None = None) -> None:
+        self.name, self.folder, self.binary = name, FOLDER / name, binary
         self.config = self.folder / "outpost.toml"
         self.mqtt, self.tls, self.http, self.link = (next(PORTS) for _ in range(4))
         self.address, self.password = f"127.0.0.1:{self.link}", ""
@@ -53,7 +54,7 @@ class Machine:
         self.prefix: list[str] = []
 
     def create(self, *words: str) -> None:
-        printed = run(*self.prefix, program(), *words, "--dir", self.folder)
+        printed = run(*self.prefix, self.binary or program(), *words, "--dir", self.folder)
         self.password = re.findall(r"password +(\S+)", printed.stdout + printed.stderr)[0]
         ports = {"127.0.0.1:1883": self.mqtt, "0.0.0.0:8883": self.tls, "0.0.0.0:18080": self.http, "0.0.0.0:0": self.link}
         for file in self.folder.rglob("*.toml"):
@@ -67,18 +68,18 @@ class Machine:
         (self.folder / "conf.d" / f"{name}.toml").write_text(text)
 
     def start(self) -> None:
-        self.process = Process([*self.prefix, program(), "node", "-c", self.config], FOLDER / f"{self.name}.log")
+        self.process = Process([*self.prefix, self.binary or program(), "node", "-c", self.config], FOLDER / f"{self.name}.log")
         self.process.until_ready(lambda: listens(self.http))
 
     def stop(self) -> None:
         self.process.stop(signal.SIGTERM)
 
     def outpost(self, command: str) -> str:
-        return run(*self.prefix, program(), *shlex.split(command), "-c", self.config).stdout.strip()
+        return run(*self.prefix, self.binary or program(), *shlex.split(command), "-c", self.config).stdout.strip()
 
     def problems(self) -> list[str]:
         """What `outpost status` shows below the summary."""
-        words = [*self.prefix, str(program()), "status", "--json", "-c", str(self.config)]
+        words = [*self.prefix, str(self.binary or program()), "status", "--json", "-c", str(self.config)]
         status = json.loads(subprocess.run(words, capture_output=True, check=False).stdout)
         return [finding["message"] for finding in status["findings"]]
 
@@ -123,7 +124,7 @@ def further_hub(first: Machine, name: str) -> Machine:
 
 def leaf(hub: Machine, name: str) -> Machine:
     """A gateway that has run its line, and has not started yet."""
-    site = Machine(name)
+    site = Machine(name, hub.binary)
     line = shlex.split(hub.outpost(f"leaf add {name}"))
     site.create(*line[line.index("leaf") :], "--no-start")
     return site
