@@ -224,9 +224,13 @@ mod tests {
 
     #[test]
     fn both_ends_notice_a_cut_within_3_s_of_one_way_traffic() {
+        assert_both_ends_notice_a_cut(|| Pair::new(300));
+    }
+
+    fn assert_both_ends_notice_a_cut(new_pair: fn() -> Pair) {
         for traffic in [(0, 50), (1, 50), (0, 1_000), (1, 1_000), (0, 2_000), (1, 2_000)] {
             for cut_ms in (30_000..32_000).step_by(50) {
-                let mut pair = Pair::new(300);
+                let mut pair = new_pair();
                 pair.run(cut_ms, Some(traffic));
                 assert_eq!(pair.closed_ms, [None, None]);
                 pair.loss_percent = 100;
@@ -278,16 +282,7 @@ mod tests {
 
     #[test]
     fn both_ends_of_a_leaf_s_link_notice_a_cut_within_3_s_of_a_flow() {
-        for traffic in [(0, 50), (1, 50), (0, 1_000), (1, 1_000), (0, 2_000), (1, 2_000)] {
-            for cut_ms in (30_000..32_000).step_by(50) {
-                let mut pair = Pair::of_leaf();
-                pair.run(cut_ms, Some(traffic));
-                assert_eq!(pair.closed_ms, [None, None]);
-                pair.loss_percent = 100;
-                pair.run(3_000, Some(traffic));
-                assert!(pair.closed_ms.iter().all(Option::is_some), "{traffic:?} at {cut_ms}");
-            }
-        }
+        assert_both_ends_notice_a_cut(Pair::of_leaf);
     }
 
     #[test]
