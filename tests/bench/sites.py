@@ -109,7 +109,7 @@ def first_hub(name: str) -> Machine:
 
 
 def further_hub(first: Machine, name: str) -> Machine:
-    hub = Machine(name)
+    hub = Machine(name, first.binary)
     hub.create("init", "--name", name)
     token = run(program(), "ca", "token", "--dir", first.folder / "cluster", "--name", name)
     secrets = [re.findall(pattern, token.stdout + token.stderr)[0] for pattern in (r"opj-\S+", r"SHA256:[\w:]+")]

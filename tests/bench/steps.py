@@ -5,9 +5,12 @@ first second begins in which the nodes are as quiet as when idle. Nothing is sub
 """
 
 import argparse
+import hashlib
 import http.client
 import json
+import random
 import signal
+import socket
 import ssl
 import subprocess
 import sys
@@ -21,14 +24,16 @@ from typing import NoReturn, TypeVar
 import packets
 import sites
 from cpu_time import cpu_ns
-from processes import Process, program
+from processes import FOLDER, Process, program
 
 Item = TypeVar("Item")
 # The count that a step has got, and the right one.
 Counts = tuple[int, int]
 Step = Callable[[], Counts | None]
 
-PINGREQ = b"\xc0\0"
+CONNECTING_AT_ONCE = 200
+REPEATS = 20
+PINGREQ, DISCONNECT = b"\xc0\0", b"\xe0\0"
 # Pings cost the hub more than all its idle work, so they are rarer after the step.
 PING_EVERY_S, SETTLING_PING_EVERY_S = 0.01, 0.05
 SAMPLES_A_SECOND = 10
@@ -59,8 +64,8 @@ class Setup:
         # The steps keep both cores busy. The history would then leave messages out, and say so, and its steps would have no work.
         self.hub.configure("cpu", "cpu.shed = []\n")
         self.token = (self.hub.folder / "api.token").read_text().strip()
-        # The CPU time is that of all these machines.
-        self.machines = [self.hub]
+        # The CPU time is that of all machines that have a pinger.
+        self.pingers: dict[sites.Machine, sites.Client] = {}
 
     def steps(self) -> dict[str, Step]:
         """A name that begins with = is the same job at any size."""
@@ -70,15 +75,26 @@ class Setup:
         self.hub.start()
         trust = ssl.create_default_context(cafile=self.hub.folder / "ca.pem")
         self.web = http.client.HTTPSConnection("localhost", self.hub.http, context=trust, timeout=120)
-        self.tool, self.pinger = self.client("tool"), self.client("pinger")
+        self.tool = self.client("tool")
         self.tool.socket.settimeout(300)
+        self.include(self.hub)
+
+    def include(self, machine: sites.Machine) -> None:
+        """Measures a machine that has just started."""
+        self.pingers[machine] = self.client(f"pinger-{machine.name}", machine)
 
     def stop(self) -> None:
-        for machine in self.machines:
+        for machine in self.pingers:
             machine.stop()
 
-    def client(self, client_id: str) -> sites.Client:
-        return sites.Client(self.hub, client_id, ("admin", self.hub.password))
+    def client(self, client_id: str, at: sites.Machine | None = None) -> sites.Client:
+        at = at or self.hub
+        return sites.Client(at, client_id, ("admin", at.password))
+
+    def add_devices(self, names: list[str], at: sites.Machine | None = None) -> None:
+        file = FOLDER / "devices.txt"
+        file.write_text("".join(f"{name} sha256:{key_of(key_of(name))} device\n" for name in names))
+        (at or self.hub).outpost(f"device import {file}")
 
     def ask(self, method: str, path: str, body: object = None, login: str = "") -> bytes:
         headers = {"Authorization": login or f"Bearer {self.token}", "Content-Type": "application/json"}
@@ -93,6 +109,25 @@ class Setup:
         for batch in batched(messages, 100):
             self.tool.socket.sendall(b"".join(packets.publish_acked(it[0], n, it[1]) for n, it in enumerate(batch)))
             wait_for(self.tool, packets.PUBACK, len(batch))
+
+
+class Device(sites.Client):
+    """A client that does not wait for its CONNACK, so that many can connect at once."""
+
+    def __init__(self, hub: sites.Machine, name: str, first_packets: bytes) -> None:
+        self.name = name
+        # One address has too few ports.
+        self.socket = socket.create_connection(("127.0.0.1", hub.mqtt), 60, (f"127.0.1.{random.randrange(1, 250)}", 0))
+        self.buffer = bytearray()
+        self.socket.sendall(packets.connect(name, True, login=(name, key_of(name))) + first_packets)
+
+    def leave(self) -> None:
+        self.socket.sendall(DISCONNECT)
+        self.socket.close()
+
+
+def key_of(name: str) -> str:
+    return hashlib.sha256(name.encode()).hexdigest()
 
 
 def batched(items: list[Item], size: int) -> list[list[Item]]:
@@ -131,7 +166,7 @@ def compare(setups: Sequence[Callable[[int], Setup]], sizes: list[int], profiles
 def run_steps(setup: Setup, costs: dict[str, Cost], profiles: Path | None) -> None:
     meter = Meter(setup)
     for number, (name, step) in enumerate(setup.steps().items(), len(costs)):
-        pids = ",".join(str(machine.process.pid) for machine in setup.machines)
+        pids = ",".join(str(machine.process.pid) for machine in setup.pingers)
         record = ["perf", "record", "-qF199", "--call-graph=dwarf,16384", "-p", pids, "-o", f"{profiles}/{number}"]
         perf = Process(record, stop_signal=signal.SIGINT) if profiles else None
         cost = costs[name] = meter.measure(step)
@@ -153,20 +188,22 @@ class Meter:
 
     def measure(self, step: Step) -> Cost:
         has_ended, waits = threading.Event(), [0.0]
-        pings = threading.Thread(target=self.ping_until, args=(has_ended, waits), daemon=True)
+        pings = [threading.Thread(target=self.ping_until, args=(it, has_ended, waits), daemon=True) for it in self.setup.pingers]
         before = self.cpu_s()
         self.setup.web.close()  # the hub may have closed the idle connection; the next request opens a new one
         self.ping_every_s = PING_EVERY_S
-        pings.start()
+        for ping in pings:
+            ping.start()
         got, right = step() or (0, 0)
         self.ping_every_s = SETTLING_PING_EVERY_S
         after = self.settle()
         has_ended.set()
-        pings.join()
+        for ping in pings:
+            ping.join()
         return Cost(after - before, max(waits), self.idle_s, "" if got == right else f"{got:,} instead of {right:,}")
 
     def cpu_s(self) -> float:
-        for machine in self.setup.machines:
+        for machine in self.setup.pingers:
             if machine.process.poll() is None:
                 self.used_s[machine.process] = float(cpu_ns(machine.process.pid)) / 1e9
         return sum(self.used_s.values())
@@ -187,14 +224,14 @@ class Meter:
     def is_quiet(self, second_s: float) -> bool:
         return second_s <= QUIET_FACTOR * self.idle_s + QUIET_MARGIN_S
 
-    def ping_until(self, has_ended: threading.Event, waits: list[float]) -> None:
+    def ping_until(self, machine: sites.Machine, has_ended: threading.Event, waits: list[float]) -> None:
         while not has_ended.wait(self.ping_every_s):
-            pinger, began = self.setup.pinger, time.monotonic()
+            pinger, began = self.setup.pingers[machine], time.monotonic()
             try:
                 pinger.socket.sendall(PINGREQ)
                 pinger.read()
             except ConnectionError:
-                continue  # the step has killed the hub, and will connect a new pinger
+                continue  # the step has killed the node, and will connect a new pinger
             except TimeoutError:
                 pass
             waits.append(time.monotonic() - began)
