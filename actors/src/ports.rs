@@ -1,5 +1,6 @@
 //! Authentication and access rules, as the actors need them from the node.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
@@ -289,6 +290,11 @@ pub trait Gate: Send + Sync + fmt::Debug {
     /// A number that changes after each change of rules or credentials.
     fn version(&self) -> u64 {
         self.epoch()
+    }
+
+    /// The user names and client ids for which answers may have changed after a [`Gate::version`]. `None`: for any.
+    fn changed_names(&self, _since: u64) -> Option<BTreeSet<String>> {
+        None
     }
 
     /// Digest of the configured access rules, for comparing nodes. 0: there are no rules.

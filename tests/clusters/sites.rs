@@ -22,8 +22,18 @@ async fn site(api: SocketAddr, name: &str) -> Value {
 }
 
 pub async fn reaches(api: SocketAddr, name: &str, state: &str) -> Value {
-    until(&format!("{name} is {state}"), async || site(api, name).await["state"] == state).await;
-    site(api, name).await
+    let mut last = Value::Null;
+    until(&format!("{name} is {state}"), async || {
+        let now = site(api, name).await;
+        if now != last {
+            // A failed test shows this.
+            println!("waiting for {state}: {now}");
+        }
+        last = now;
+        last["state"] == state
+    })
+    .await;
+    last
 }
 
 async fn has_rule(api: SocketAddr, is_there: bool) {

@@ -1,6 +1,7 @@
 //! Access rules that change while the node runs or is down, and rights granted under the old rules.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use outpost_actors::ledger::DropReason;
@@ -18,6 +19,10 @@ pub struct Rules {
     denied: Mutex<Vec<(&'static str, &'static str)>>,
     tenant_mount: Mutex<Option<&'static str>>,
     epoch: AtomicU64,
+    /// Everything is allowed right after the next denial, as if another thread had changed the rules then.
+    pub ends_at_denial: AtomicBool,
+    /// The clients that the changes are said to concern. `None`: all.
+    concerned: Mutex<Option<BTreeSet<String>>>,
 }
 
 impl Rules {
@@ -58,12 +63,23 @@ impl Gate for Rules {
             return !who.roles.is_empty();
         }
         let denied = self.denied.lock().expect("nobody panics with it");
-        !denied.iter().any(|(client, level)| *who.client_id == **client && topic.starts_with(level))
+        let is_denied = denied
+            .iter()
+            .any(|(client, level)| *who.client_id == **client && topic.starts_with(level));
+        drop(denied);
+        if is_denied && self.ends_at_denial.load(Relaxed) {
+            self.allow_all();
+        }
+        !is_denied
     }
 
     fn mount_point(&self, who: &Identity) -> Option<outpost_actors::shard::Mount> {
         let mount = *self.tenant_mount.lock().expect("nobody panics with it");
         mount.filter(|_| who.client_id == "tenant").map(outpost_actors::shard::Mount::at)
+    }
+
+    fn changed_names(&self, _: u64) -> Option<BTreeSet<String>> {
+        self.concerned.lock().expect("nobody panics with it").clone()
     }
 
     fn epoch(&self) -> u64 {
@@ -78,6 +94,32 @@ fn guarded() -> (World, Arc<Rules>) {
 
 fn revoked(world: &World) -> u64 {
     world.shard(0).ledger().dropped[DropReason::Revoked as usize]
+}
+
+#[test]
+fn a_change_of_some_names_reviews_only_their_sessions_and_hides_no_other_change() {
+    let (mut world, rules) = guarded();
+    let names = ["a", "b", "c"];
+    for name in names {
+        let client = world.connect(v5(name));
+        world.subscribe(client, "t", 1);
+    }
+    let deny = |world: &mut World, name, concerned: Option<&str>| {
+        *rules.concerned.lock().unwrap() = concerned.map(|it| [it.to_owned()].into());
+        rules.deny(name, "t");
+        let now = world.now();
+        world.shard_mut(0).access_changed(now);
+    };
+    let reviewed = |world: &mut World| {
+        world.pass(1_000);
+        names.map(|name| !world.shard(0).refusals_about(name).is_empty())
+    };
+    deny(&mut world, "a", Some("nobody"));
+    deny(&mut world, "b", Some("b"));
+    assert_eq!(reviewed(&mut world), [false, true, false]);
+    deny(&mut world, "b", None);
+    deny(&mut world, "c", Some("c"));
+    assert_eq!(reviewed(&mut world), [true, true, true]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Senders that keep being refused, against what the test has sent and what its access rules allow.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use outpost_actors::ports::Gate;
 use outpost_actors::shard::{Incident, IncidentKind, LocalPublish};
@@ -71,6 +72,18 @@ fn one_denied_topic_among_others_is_named_until_a_rule_allows_it() {
     world.skip(48 * HOUR_MS);
     assert_eq!(refused(&mut world), both, "the clients are still here, and still denied");
     rules.allow_all();
+    assert_eq!(refused(&mut world), NONE);
+}
+
+#[test]
+fn a_client_is_no_longer_named_if_the_rules_change_during_its_last_refusal() {
+    let (mut world, rules) = guarded();
+    let pump = world.connect(awake(v5("pump")));
+    rules.deny("pump", "t");
+    (1..=3).for_each(|number| world.publish(pump, publish("t", "", 1, number)));
+    assert_eq!(refused(&mut world), ["Message pump t 3/3", "FutileMessage pump t 3/3"]);
+    rules.ends_at_denial.store(true, Relaxed);
+    world.publish(pump, publish("t", "", 1, 4));
     assert_eq!(refused(&mut world), NONE);
 }
 

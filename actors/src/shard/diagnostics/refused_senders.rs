@@ -90,9 +90,10 @@ impl Refusing<'_> {
         let version = slot.conn.and_then(|conn| Some(self.connections.get(conn)?.version()));
         let is_acknowledged =
             is_lasting && publish.qos > QoS::AtMostOnce && version != Some(Version::V5);
+        // The rules are not asked again, because another thread may have changed them since the refusal.
         let is_denied = reason == ReasonCode::NotAuthorized
             && !self.access.is_asked(session, self.sessions)
-            && !self.gate.allows(&who, Action::Publish, topic);
+            && !self.sessions.is_reserved_for(session, topic, self.config, self.gate);
         // Any other denial is one that an operator has asked for.
         let is_futile = match reason {
             ReasonCode::NotAuthorized => {

@@ -5,7 +5,6 @@
 
 use crate::cell::CellId;
 use crate::ports::{Action, Gate};
-use crate::reserved::refusal;
 use crate::session::SessionId;
 use crate::shard::{Access, ConnId, Router, Sessions, ShardConfig};
 
@@ -72,9 +71,7 @@ impl Router {
         gate: &dyn Gate,
         config: &ShardConfig,
     ) -> bool {
-        if refusal(Action::Publish, topic).is_some()
-            || sessions.owner_refusal_for(session, topic, config, gate).is_some()
-        {
+        if sessions.is_reserved_for(session, topic, config, gate) {
             return false;
         }
         if access.is_open() {

@@ -73,6 +73,19 @@ impl Sessions {
             shadow_refusal(topic, bridge.filter(is_trusted).map(SessionSlot::identity).as_ref())
         })
     }
+
+    /// Whether a session may not publish on a topic, whatever the access rules say.
+    #[inline]
+    pub(crate) fn is_reserved_for(
+        &self,
+        session: SessionId,
+        topic: &str,
+        config: &ShardConfig,
+        gate: &dyn Gate,
+    ) -> bool {
+        refusal(Action::Publish, topic).is_some()
+            || self.owner_refusal_for(session, topic, config, gate).is_some()
+    }
 }
 
 impl Shard {
