@@ -6,6 +6,8 @@
 //! ```
 //! Numbers are big endian. Of two rows of a key, the one with the greater body wins.
 
+use std::sync::Arc;
+
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Longest key in the registry. Lower: long names are refused; higher: more memory for keys that wait for a peer.
@@ -38,7 +40,7 @@ pub enum WriteKind {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Row(Box<[u8]>);
+pub struct Row(Arc<[u8]>);
 
 impl Row {
     /// The row that wins over `present`. A `value` of `None` makes a tombstone.

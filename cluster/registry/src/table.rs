@@ -3,8 +3,10 @@
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher as _;
 use std::ops::Bound;
 
+use hashbrown::{DefaultHashBuilder, HashTable};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::row::Row;
@@ -17,6 +19,9 @@ pub struct Table {
     live: BTreeSet<ByKey>,
     /// Apart from the live rows, so that scans do not pass them.
     tombstones: BTreeSet<ByKey>,
+    /// All rows again. A search in a large tree waits for the memory at each of its steps, and a login needs several searches.
+    by_hash: HashTable<Row>,
+    hasher: DefaultHashBuilder,
     /// For each bucket, the XOR of the digests of its rows.
     digests: Vec<u64>,
     bytes: usize,
@@ -37,9 +42,13 @@ impl Table {
         let mut digests = vec![0; BUCKETS];
         rows.iter().for_each(|row| digests[bucket(row)] ^= row.digest());
         let bytes = rows.iter().map(Row::bytes).sum();
+        let hasher = DefaultHashBuilder::default();
+        let hash = |row: &Row| hasher.hash_one(row.key_bytes());
+        let mut by_hash = HashTable::with_capacity(rows.len());
+        rows.iter().for_each(|row| _ = by_hash.insert_unique(hash(row), row.clone(), hash));
         let tombstones = rows.extract_if(.., |row| row.value().is_none()).map(ByKey).collect();
         let live = rows.into_iter().map(ByKey).collect();
-        Self { live, tombstones, digests, bytes, copies: BTreeMap::new() }
+        Self { live, tombstones, by_hash, hasher, digests, bytes, copies: BTreeMap::new() }
     }
 
     /// Adds the stored marks of [`Update::copies`].
@@ -92,13 +101,13 @@ impl Table {
     }
 
     pub fn get(&self, key: &str) -> Option<&[u8]> {
-        self.live.get(key.as_bytes())?.0.value()
+        self.row(key)?.value()
     }
 
     /// The live row or the tombstone of a key.
     pub fn row(&self, key: &str) -> Option<&Row> {
         let key = key.as_bytes();
-        self.live.get(key).or_else(|| self.tombstones.get(key)).map(|found| &found.0)
+        self.by_hash.find(self.hasher.hash_one(key), |row| row.key_bytes() == key)
     }
 
     /// Keys with this prefix that are greater than `after`, with their values.
@@ -128,6 +137,8 @@ impl Table {
         self.remove(row.key_bytes());
         self.digests[bucket(&row)] ^= row.digest();
         self.bytes += row.bytes();
+        let hash = |row: &Row| self.hasher.hash_one(row.key_bytes());
+        self.by_hash.insert_unique(hash(&row), row.clone(), hash);
         let set = if row.value().is_some() { &mut self.live } else { &mut self.tombstones };
         set.insert(ByKey(row));
     }
@@ -145,7 +156,11 @@ impl Table {
     }
 
     fn remove(&mut self, key: &[u8]) {
-        if let Some(ByKey(old)) = self.live.take(key).or_else(|| self.tombstones.take(key)) {
+        let hash = self.hasher.hash_one(key);
+        if let Ok(entry) = self.by_hash.find_entry(hash, |row| row.key_bytes() == key) {
+            let (old, _) = entry.remove();
+            let set = if old.value().is_some() { &mut self.live } else { &mut self.tombstones };
+            set.remove(key);
             self.digests[bucket(&old)] ^= old.digest();
             self.bytes -= old.bytes();
         }

@@ -113,3 +113,44 @@ fn read_text<'a>(from: &mut Reader<'a>) -> Result<Option<&'a str>, WireError> {
     let bytes = from.optional(from.left())?;
     bytes.map(str::from_utf8).transpose().map_err(|_| WireError::Range("text"))
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::option::of;
+    use proptest::prelude::*;
+    use proptest::sample::Index;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_record_comes_back_whole_and_a_damaged_one_never_panics(
+            (at_ms, version, from) in any::<(u64, u64, Option<u64>)>(),
+            client in of(".{0,9}"),
+            changes in prop::collection::vec((".{0,9}", of(".{0,9}"), any::<(u64, bool)>()), 0..4),
+            (place, byte) in any::<(Index, u8)>(),
+        ) {
+            let from = from.map(NodeId);
+            let changes = changes.into_iter().map(|(path, value, (written_ms, conflict))| Changed {
+                path: path.into(),
+                value: value.clone().filter(|_| conflict).map(Into::into),
+                replaced: value.map(Into::into),
+                written_ms,
+                node: from,
+                conflict,
+            });
+            let client = client.as_deref();
+            let changes = changes.collect();
+            let record = Record { at_ms, version, what: What::Merged, client, from, changes, left_out: 3 };
+            let mut body = record.encode();
+            prop_assert_eq!(format!("{:?}", Record::decode(&body).unwrap()), format!("{record:?}"));
+            let place = place.index(body.len());
+            prop_assert!(Record::decode(&body[..place]).is_err());
+            body[place] = byte;
+            _ = Record::decode(&body).map(Record::into_entry);
+        }
+    }
+}
