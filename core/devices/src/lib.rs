@@ -9,6 +9,7 @@ mod import_check;
 mod keys;
 mod leaves;
 pub mod presence;
+mod recent;
 mod removal;
 mod sharing;
 mod tenure;
@@ -21,8 +22,9 @@ use outpost_security::devices::{Device, DeviceFile, KeyHash, KeyId};
 
 pub use changes::{FleetError, Imported};
 pub use keys::PREFIX;
-use keys::{DISABLED, REMOVED, REVOKED, SHARED, STORED, key};
+use keys::{CONFLICT, DISABLED, ENDED, REMOVED, REVOKED, SHARED, STORED, key};
 pub use leaves::DOWN;
+pub use recent::RecentChanges;
 pub use removal::{Issued, Removal, Scope};
 pub use sharing::Before;
 use sharing::SharedLine;
@@ -69,6 +71,25 @@ impl<'a> Fleet<'a> {
         let rows = [STORED, SHARED].into_iter().flat_map(|kind| self.rows(kind, after).take(limit));
         let all = self.file.after(after).take(limit).chain(rows);
         all.map(|(name, _)| name).collect::<BTreeSet<_>>().into_iter().take(limit).collect()
+    }
+
+    /// The names for which changes of these rows can change an answer. `None`: that may be any name.
+    pub fn names_of_rows(self, keys: &BTreeSet<String>) -> Option<BTreeSet<String>> {
+        // The first row of a device ends the logins without a password.
+        self.table.scan(PREFIX, None).nth(keys.len())?;
+        keys.iter().map(|key| self.name_of_row(key).map(str::to_owned)).collect()
+    }
+
+    fn name_of_row(self, key: &'a str) -> Option<&'a str> {
+        let rest = |kinds: &[&str]| kinds.iter().find_map(|kind| key.strip_prefix(kind));
+        if key.starts_with(REVOKED) {
+            // The id of a key is made from its name, so no other name has that id.
+            str::from_utf8(self.table.get(key)?).ok().filter(|name| !name.is_empty())
+        } else if let Some(name_and_id) = rest(&[CONFLICT, ENDED]) {
+            name_and_id.rsplit_once('/').map(|(name, _)| name)
+        } else {
+            rest(&[DISABLED, REMOVED, STORED, SHARED])
+        }
     }
 
     fn entry(self, name: &str) -> Option<(Device, Source<'a>)> {

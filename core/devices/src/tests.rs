@@ -23,6 +23,27 @@ fn a_line_holds_at_all_nodes_while_some_file_has_it() {
 }
 
 #[test]
+fn the_rows_of_a_change_name_its_device_unless_any_device_may_be_concerned() {
+    let mut site = Site::new();
+    let names_after = |site: &mut Site, changes: Vec<Change>| {
+        let keys = changes.iter().map(|(key, _)| key.clone()).collect();
+        site.write(changes);
+        site.at(0).names_of_rows(&keys).map(Vec::from_iter)
+    };
+    let lamp = Some(vec!["lamp".to_owned()]);
+    site.import("lamp 1", false);
+    let first_row = [key(STORED, "lamp")].into();
+    assert_eq!(site.at(0).names_of_rows(&first_row), None, "it closes the node's doors");
+    site.import("a 2\nb 3\nc 4", false);
+    let disabling = site.at(0).disable("lamp").unwrap();
+    assert_eq!(names_after(&mut site, disabling), lamp);
+    let removal = site.at(0).remove("lamp", 5).unwrap();
+    assert_eq!(names_after(&mut site, removal), lamp);
+    let without_name = site.at(0).revoke(&[KeyId::new("a", &KeyHash::of(b"2"))]);
+    assert_eq!(names_after(&mut site, without_name), None);
+}
+
+#[test]
 fn roles_change_in_the_store_and_never_behind_a_line_of_a_file() {
     let mut site = Site::new();
     let set = |site: &Site, node| site.at(node).set_roles("lamp", ["pump".into()].into());

@@ -117,9 +117,17 @@ impl Access {
         dynsec.mark_changed();
         devices.mark_changed();
         people.mark_changed();
+        let mut seen = None;
         loop {
             tokio::select! {
-                Ok(()) = devices.changed() => self.gate.changed(),
+                Ok(()) = devices.changed() => {
+                    let (version, names) = self.gate.devices().changes_since(seen);
+                    seen = Some(version);
+                    match names {
+                        Some(names) => self.gate.accounts_changed(&names),
+                        None => self.gate.changed(),
+                    }
+                }
                 Ok(()) = tokens.changed() => self.gate.changed(),
                 Ok(()) = keys.changed() => self.gate.changed(),
                 Ok(()) = makers.changed() => self.gate.changed(),

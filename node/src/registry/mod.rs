@@ -48,6 +48,13 @@ pub type Amend = Box<dyn Fn(&str, &[u8]) -> Option<Vec<u8>> + Send + Sync>;
 
 type Follower = Box<dyn Fn(&str) + Send + Sync>;
 
+/// Whose changes a follower gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Writers {
+    Peers,
+    All,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
     #[error("{0}; nothing was changed")]
@@ -83,7 +90,7 @@ struct Inner {
     writer: Mutex<Writer>,
     table: RwLock<Table>,
     watchers: Mutex<BTreeMap<&'static str, watch::Sender<u64>>>,
-    followers: Mutex<Vec<(&'static str, Follower)>>,
+    followers: Mutex<Vec<(&'static str, Writers, Follower)>>,
     outside: OnceLock<OutsideShare>,
     amend: OnceLock<Amend>,
     refused: AtomicU64,
@@ -226,9 +233,9 @@ impl Registry {
         self.notifier(prefix).subscribe()
     }
 
-    /// Passes on each key with this prefix that a peer changes or withdraws. `follower` must be short and must not call the registry.
-    pub fn follow(&self, prefix: &'static str, follower: Follower) {
-        self.0.followers.lock().push((prefix, follower));
+    /// Passes on each key with this prefix that is changed or withdrawn. `follower` must be short and must not call the registry.
+    pub fn follow(&self, prefix: &'static str, writers: Writers, follower: Follower) {
+        self.0.followers.lock().push((prefix, writers, follower));
     }
 
     pub(crate) fn notifier(&self, prefix: &'static str) -> watch::Sender<u64> {
@@ -332,8 +339,10 @@ impl Registry {
         let touched: Vec<_> = watchers.iter().filter(|(prefix, _)| is_touched(prefix)).collect();
         let mut table = self.0.table.write();
         // Under the table's lock, so that a follower's next read finds the new value.
-        for (prefix, follower) in self.0.followers.lock().iter().filter(|_| is_from_peer) {
-            update.keys().filter(|key| key.starts_with(prefix)).for_each(follower);
+        for (prefix, writers, follower) in self.0.followers.lock().iter() {
+            if is_from_peer || *writers == Writers::All {
+                update.keys().filter(|key| key.starts_with(prefix)).for_each(follower);
+            }
         }
         table.apply(update);
         drop(table);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  Gate::version changes ─▶ at once: channels find their recipients again, and the ACL cache is void
-//!                        └▶ review of all sessions, some each turn: logins, mount points, subscriptions
+//!                        └▶ review of the sessions, some each turn: logins, mount points, subscriptions
 //! ```
 
 pub(crate) mod control;
@@ -16,6 +16,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use outpost_model::TopicFilter;
 
+use self::review::{Review, Scope};
 use crate::cell::CellId;
 use crate::ports::{Action, Gate, Identity, Proof, Roles};
 use crate::reserved::is_control;
@@ -45,7 +46,7 @@ pub(crate) struct Access {
     narrowed: HashMap<CellId, Coverage>,
     /// Unanswered dynsec requests by connection. A client that ends its own login still gets the response.
     requests: HashMap<ConnId, usize>,
-    review: review::Review,
+    review: Review,
     asked: service::AskedClients,
 }
 
@@ -58,7 +59,7 @@ impl Access {
             device_roles: HashMap::new(),
             narrowed: HashMap::new(),
             requests: HashMap::new(),
-            review: review::Review::default(),
+            review: Review::default(),
             asked: service::AskedClients::default(),
         }
     }
@@ -113,13 +114,13 @@ impl Access {
     pub(crate) fn follow_gate(&mut self, router: &mut Router, gate: &dyn Gate) {
         let version = gate.version();
         if version != self.version {
-            self.version = version;
+            let names = gate.changed_names(std::mem::replace(&mut self.version, version));
             self.is_open = gate.allows_all();
             if self.is_open {
                 self.device_roles.clear();
             }
             router.receivers_changed();
-            self.review.request();
+            self.review.request(names.map_or(Scope::All, Scope::Named));
         }
     }
 

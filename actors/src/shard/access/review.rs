@@ -1,5 +1,7 @@
 //! The review of sessions after a change of rules or credentials. It ends revoked logins and the sessions of removed devices.
 
+use std::collections::BTreeSet;
+
 use outpost_model::{Now, TopicFilter};
 use outpost_mqtt::packet::ReasonCode;
 
@@ -8,45 +10,72 @@ use crate::ports::FEED_CLIENTS;
 use crate::ports::{Action, Gate, Identity, Proof, Standing};
 use crate::session::SessionId;
 use crate::shard::access::{Access, Coverage};
+use crate::shard::session::slot::SessionSlot;
 use crate::shard::{ConnId, Connections, Events, LogLevel, Sessions, Shard};
 
 /// Sessions and subscriptions that one turn checks against changed access rules. Lower: a change takes longer to reach
 /// the last session; higher: messages wait for the review.
 const REVIEWED_AT_ONCE_MAX: usize = 512;
 
-/// Sessions for each millisecond of the pause between two reviews, so that constant changes leave two thirds of the time for
+/// Checked sessions for each millisecond of the pause between two reviews, so that constant changes leave two thirds of the time for
 /// messages.
 const SESSIONS_PER_PAUSE_MS: u64 = 30;
 
 /// Log lines of one review. `outpost why` shows the others.
 const LOGGED: usize = 20;
 
+/// Sessions that a review passes over in the time in which it checks one.
+const SKIPPED_PER_CHECK: usize = 16;
+
 #[derive(Debug, Default)]
 pub(super) struct Review {
-    /// The next session of the running review.
-    next: Option<usize>,
-    /// The gate has changed since the last review began.
-    is_requested: bool,
+    /// The running review, and its next session.
+    running: Option<(Scope, usize)>,
+    /// The changes of the gate since the last review began.
+    requested: Option<Scope>,
     not_before_ms: u64,
     findings: usize,
 }
 
+/// The sessions that a review checks.
+#[derive(Debug)]
+pub(super) enum Scope {
+    All,
+    /// Those with one of these user names or client ids.
+    Named(BTreeSet<String>),
+}
+
 impl Review {
-    pub(super) fn request(&mut self) {
-        self.is_requested = true;
+    pub(super) fn request(&mut self, scope: Scope) {
+        match (&mut self.requested, scope) {
+            (Some(Scope::All), _) => {}
+            (Some(Scope::Named(earlier)), Scope::Named(names)) => earlier.extend(names),
+            (requested, scope) => *requested = Some(scope),
+        }
+    }
+}
+
+impl Scope {
+    fn has(&self, slot: &SessionSlot) -> bool {
+        let Self::Named(names) = self else { return true };
+        names.contains(&*slot.client_id)
+            || slot.user.as_deref().is_some_and(|it| names.contains(it))
     }
 }
 
 impl Access {
     pub(crate) fn review_due_ms(&self) -> Option<u64> {
-        let Review { next, is_requested, not_before_ms, .. } = self.review;
-        (is_requested || next.is_some()).then_some(not_before_ms)
+        let Review { running, requested, not_before_ms, .. } = &self.review;
+        (requested.is_some() || running.is_some()).then_some(*not_before_ms)
     }
 
-    fn end_review(&mut self, sessions: &Sessions, events: &mut Events, now: Now) {
+    fn end_review(&mut self, scope: &Scope, sessions: &Sessions, events: &mut Events, now: Now) {
         let review = &mut self.review;
-        review.next = None;
-        review.not_before_ms = now.mono_ms + sessions.len() as u64 / SESSIONS_PER_PAUSE_MS;
+        let checks = match scope {
+            Scope::All => sessions.len(),
+            Scope::Named(names) => names.len() + sessions.len() / SKIPPED_PER_CHECK,
+        };
+        review.not_before_ms = now.mono_ms + checks as u64 / SESSIONS_PER_PAUSE_MS;
         let more = std::mem::take(&mut review.findings).saturating_sub(LOGGED);
         if more > 0 {
             let text = format!("{more} more logins and subscriptions have lost rights");
@@ -111,10 +140,10 @@ impl Shard {
                 if self.access.is_open { None } else { self.gate.mount_point(&slot.identity()) };
             self.remount(session, mount.as_ref());
             if !self.review_tenure(session) {
-                self.access.review.request();
+                self.access.review.request(Scope::All);
             }
         }
-        self.access.end_review(&self.sessions, &mut self.events, self.now);
+        self.access.end_review(&Scope::All, &self.sessions, &mut self.events, self.now);
     }
 
     /// Brings the mount point and the subscriptions of a session in line with the rules.
@@ -166,24 +195,29 @@ impl Shard {
             return;
         }
         let review = &mut self.access.review;
-        review.is_requested &= review.next.is_some();
-        let mut index = review.next.unwrap_or(0);
+        let running = review.running.take().or_else(|| Some((review.requested.take()?, 0)));
+        let Some((scope, mut index)) = running else { return };
         let mut work = 0;
-        while index < self.sessions.end() && work < REVIEWED_AT_ONCE_MAX {
+        while index < self.sessions.end() && work < REVIEWED_AT_ONCE_MAX * SKIPPED_PER_CHECK {
             let session = SessionId::at(index);
-            work += self.sessions.get(session).map_or(0, |slot| 1 + slot.subscriptions.len());
-            let conn = self.sessions.get(session).and_then(|slot| slot.conn);
-            if conn.is_some_and(|conn| !self.access.requests.contains_key(&conn)) {
+            index += 1;
+            let Some(slot) = self.sessions.get(session) else { continue };
+            if !scope.has(slot) {
+                work += 1;
+                continue;
+            }
+            work += (1 + slot.subscriptions.len()) * SKIPPED_PER_CHECK;
+            if slot.conn.is_some_and(|conn| !self.access.requests.contains_key(&conn)) {
                 self.review_login(session);
             }
             self.end_if_removed(session);
             self.review_rights(session);
             self.settle();
-            index += 1;
         }
-        self.access.review.next = Some(index);
-        if index >= self.sessions.end() {
-            self.access.end_review(&self.sessions, &mut self.events, self.now);
+        if index < self.sessions.end() {
+            self.access.review.running = Some((scope, index));
+        } else {
+            self.access.end_review(&scope, &self.sessions, &mut self.events, self.now);
             self.cluster().note_rights_reviewed();
         }
     }

@@ -11,14 +11,14 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use outpost_api::features::devices::DeviceInfo;
-use outpost_devices::{Fleet, PREFIX, Source};
+use outpost_devices::{Fleet, PREFIX, RecentChanges, Source};
 use outpost_model::SiteNames;
 use outpost_security::devices::{Device, DeviceFile, format_date, key_from};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::config::Config;
-use crate::registry::{Change, Registry};
+use crate::registry::{Change, Registry, Writers};
 use crate::system::clock;
 
 pub use crate::config::DEFAULT_ROLE;
@@ -44,6 +44,8 @@ struct Inner {
     /// Locked while the file is read.
     file: Mutex<file::Watched>,
     changed: watch::Sender<u64>,
+    /// Of the registry's keys.
+    recent: Arc<Mutex<RecentChanges>>,
     /// The rows of the removals whose names this node has cleared. `None` until they are read from the store.
     cleared: RwLock<Option<BTreeSet<String>>>,
 }
@@ -51,7 +53,11 @@ struct Inner {
 impl Devices {
     pub fn new(registry: &Registry) -> Self {
         outpost_devices::DOWN.into_iter().for_each(|down| registry.send_down(down));
+        let recent = Arc::new(Mutex::new(RecentChanges::default()));
+        let noted = Arc::clone(&recent);
+        registry.follow(PREFIX, Writers::All, Box::new(move |key| noted.lock().note(key)));
         Self(Arc::new(Inner {
+            recent,
             registry: registry.clone(),
             node: OnceLock::new(),
             site: OnceLock::new(),
@@ -120,6 +126,23 @@ impl Devices {
         self.0.changed.subscribe()
     }
 
+    /// The present version of the devices, and the whole and short names that have changed after the version `seen`. `None`: any
+    /// device may have changed.
+    pub(crate) fn changes_since(&self, seen: Option<u64>) -> (u64, Option<BTreeSet<String>>) {
+        let recent = self.0.recent.lock();
+        let version = recent.version();
+        let keys = seen.and_then(|seen| recent.since(seen));
+        drop(recent);
+        let names = match keys {
+            Some(keys) if !keys.is_empty() => {
+                self.with_file(&DeviceFile::default(), |fleet| fleet.names_of_rows(&keys))
+            }
+            unknown_or_none => unknown_or_none,
+        };
+        let both = |name: &String| [self.whole_name(name).into(), self.short_name(name).to_owned()];
+        (version, names.map(|names| names.iter().flat_map(both).collect()))
+    }
+
     pub(crate) fn with_file<T>(&self, file: &DeviceFile, read: impl FnOnce(Fleet<'_>) -> T) -> T {
         self.0.registry.read(|table| read(Fleet { file, table, node: self.node() }))
     }
@@ -158,6 +181,7 @@ impl Devices {
     fn set_content(&self, content: Option<DeviceFile>) {
         // The old content is freed outside the lock.
         let old = std::mem::replace(&mut *self.0.content.write(), content.map(Arc::new));
+        self.0.recent.lock().note_all();
         self.0.changed.send_modify(|count| *count += 1);
         drop(old);
     }

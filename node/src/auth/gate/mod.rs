@@ -15,7 +15,7 @@ mod short_commands;
 mod tests;
 mod token;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use outpost_actors::questions::{
 };
 use outpost_actors::reserved::DeviceTopics;
 use outpost_actors::shard::Mount;
-use outpost_devices::Tenure;
+use outpost_devices::{RecentChanges, Tenure};
 use outpost_security::devices::Device;
 use outpost_security::{acl, scram};
 use parking_lot::{Mutex, RwLock};
@@ -59,7 +59,10 @@ pub struct NodeGate {
     role_lists: RoleLists,
     /// Ids of revoked certificates, by listener.
     revoked: RwLock<HashMap<String, HashSet<[u8; 16]>>>,
+    /// That of `recent`. The shard reads it in each turn.
     version: AtomicU64,
+    /// Of the accounts, by name.
+    recent: Mutex<RecentChanges>,
 }
 
 /// One version of the users and rules.
@@ -92,7 +95,8 @@ impl NodeGate {
             passwords: PasswordCache::new(),
             role_lists: RoleLists::default(),
             revoked: RwLock::default(),
-            version: 1.into(),
+            version: 0.into(),
+            recent: Mutex::default(),
         })
     }
 
@@ -156,7 +160,18 @@ impl NodeGate {
 
     /// Makes the shard review its sessions in its next turn.
     pub(super) fn changed(&self) {
-        self.version.fetch_add(1, Ordering::Release);
+        self.note(RecentChanges::note_all);
+    }
+
+    /// Makes the shard review the sessions with these user names or client ids.
+    pub(super) fn accounts_changed(&self, names: &BTreeSet<String>) {
+        self.note(|recent| names.iter().for_each(|name| recent.note(name)));
+    }
+
+    fn note(&self, change: impl FnOnce(&mut RecentChanges)) {
+        let mut recent = self.recent.lock();
+        change(&mut recent);
+        self.version.store(recent.version(), Ordering::Release);
     }
 
     /// Whether a configured user or a device has this name.
@@ -340,6 +355,10 @@ impl Gate for NodeGate {
 
     fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
+    }
+
+    fn changed_names(&self, since: u64) -> Option<BTreeSet<String>> {
+        self.recent.lock().since(since)
     }
 
     fn epoch(&self) -> u64 {

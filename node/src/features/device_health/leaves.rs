@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::Supervisor;
 use super::links::with_share;
 use crate::leaves::{Difference, LeafTable};
-use crate::registry::Registry;
+use crate::registry::{Registry, Writers};
 use crate::things::Things;
 
 /// The names of the leaves whose rows the next round reads.
@@ -28,7 +28,7 @@ impl Unread {
                 names.lock().insert(key[prefix.len()..].to_owned());
                 things.wake();
             };
-            registry.follow(prefix, Box::new(follower));
+            registry.follow(prefix, Writers::Peers, Box::new(follower));
         }
         unread
     }

@@ -17,7 +17,7 @@ use super::links::with_share;
 use super::watches::{Occasion, Selector, Watches};
 use crate::auth::devices::DEVICES_PAGE_MAX;
 use crate::leaves::Leaf;
-use crate::registry::Registry;
+use crate::registry::{Registry, Writers};
 
 /// The start of the registry's keys below. A name follows each of them, and the values are JSON.
 const PREFIX: &str = "thing/";
@@ -53,7 +53,7 @@ impl Progress {
             changed.names.lock().extend(key.splitn(3, '/').nth(2).map(str::to_owned));
             changed.wake.notify_one();
         };
-        registry.follow(PREFIX, Box::new(follower));
+        registry.follow(PREFIX, Writers::Peers, Box::new(follower));
         progress
     }
 
@@ -74,7 +74,7 @@ impl Supervisor {
         loop {
             let began = Instant::now();
             self.catch_up_profiles().await;
-            // A pass visits every device, so a stream of changes may take a tenth of a core at most.
+            // A pass may visit every device, so a stream of changes may take a tenth of a core at most.
             tokio::time::sleep(
                 (began.elapsed() * 10).clamp(Duration::from_millis(100), Duration::from_secs(10)),
             )
@@ -91,19 +91,34 @@ impl Supervisor {
         let mut passed = self.profiles.passed.lock().await;
         let names = std::mem::take(&mut *self.profiles.changed.names.lock());
         self.profile_names(names.iter().map(String::as_str));
-        let version = *self.devices.watch().borrow();
         if self.profiles.must_start_over.swap(false, Relaxed) {
             *passed = None;
             self.reading.start_over();
         }
+        let (version, changed) = self.devices.changes_since(*passed);
         // While the device file is unreadable, no device would seem to have a credential.
         if *passed == Some(version) || self.devices.content().is_none() {
             return;
         }
-        let mut after = String::new();
-        while let Some(last) = self.add_credentials(&after) {
-            after = last;
+        if let Some(names) = changed {
+            self.add_credentials(&names);
+            self.profile_names(names.iter().map(String::as_str));
+        } else {
+            self.profile_all().await;
+        }
+        self.listener.lock().handle_credentials(&self.around(&self.watches()));
+        if passed.replace(version).is_none() {
+            crate::system::allocator::give_back();
+        }
+        self.things.wake();
+    }
+
+    async fn profile_all(&self) {
+        let mut names = self.devices.names("");
+        while let Some(last) = names.last() {
+            self.add_credentials(&names);
             tokio::task::yield_now().await;
+            names = self.devices.names(last);
         }
         let watched = self.registry.scan(WATCH, None, usize::MAX);
         self.profile_names(watched.iter().map(|(key, _)| &key[WATCH.len()..]));
@@ -112,11 +127,6 @@ impl Supervisor {
             self.profile_ids(first..first + DEVICES_PAGE_MAX as Id);
             tokio::task::yield_now().await;
         }
-        self.listener.lock().handle_credentials(&self.around(&self.watches()));
-        if passed.replace(version).is_none() {
-            crate::system::allocator::give_back();
-        }
-        self.things.wake();
     }
 
     /// Applies the rows of these names.
@@ -151,17 +161,15 @@ impl Supervisor {
         }
     }
 
-    /// Returns the last name of the page.
-    fn add_credentials(&self, after: &str) -> Option<String> {
-        let mut names = self.devices.names(after);
+    fn add_credentials<'a>(&self, names: impl IntoIterator<Item = &'a String>) {
         let health = &mut *self.health();
-        for name in &names {
+        // At an alike site, a device is listed under its whole name.
+        for name in names.into_iter().filter(|name| self.devices.whole_name(name) == **name) {
             if health.find(name).is_none() && self.devices.get(name).is_some() {
                 health.add(name, Source::Profile);
             }
         }
         self.profile_added(health, &self.watches());
-        names.pop()
     }
 
     fn profile_ids(&self, ids: std::ops::Range<Id>) {

@@ -25,6 +25,7 @@ pub(crate) use host::open;
 use crate::feature::{Clearing, Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::mqtt::data_thread::DataThreadHandle;
+use crate::registry::Writers;
 use crate::things::Fact;
 use connections::Watcher;
 
@@ -40,7 +41,11 @@ impl Configured for RolloutFeature {}
 
 impl RolloutFeature {
     pub(crate) fn new(node: &Context<'_>, rollouts: &Rollouts) -> Self {
-        node.registry.follow(outpost_rollout_plan::PREFIX, rollouts.peer_listener());
+        node.registry.follow(
+            outpost_rollout_plan::PREFIX,
+            Writers::Peers,
+            rollouts.peer_listener(),
+        );
         let data_thread = node.data_thread.clone();
         rollouts.listen(Box::new(move |events| Box::pin(raise(data_thread.clone(), events))));
         let things = node.things.clone();
