@@ -146,13 +146,17 @@ impl Visitor for Restorer<'_> {
 }
 
 impl Visitor for Search<'_> {
+    fn wants_range(&self, first: &str, last: Option<&str>) -> bool {
+        let end = self.page.last_key_value().filter(|_| self.page.len() >= self.length);
+        self.after.zip(last).is_none_or(|(after, last)| last > after)
+            && end.is_none_or(|(end, _)| first <= end.as_str())
+    }
+
     fn wants(&mut self, source: &Source) -> bool {
         self.topics_seen += 1;
         let topic = &source.topic;
-        let end = self.page.last_key_value().filter(|_| self.page.len() >= self.length);
         !source.is_end
-            && self.after.is_none_or(|after| **topic > *after)
-            && end.is_none_or(|(end, _)| topic <= end)
+            && self.wants_range(topic, Some(topic))
             && self.page.get(topic).is_none_or(|known| known.stamp >> ORDER_BITS <= self.until_ms)
             && self.of.selects(source)
     }

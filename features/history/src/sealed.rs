@@ -20,9 +20,16 @@ const CHUNK_BYTES: usize = 128 << 10;
 #[derive(Default)]
 pub(crate) struct Everything(pub BTreeMap<Source, Vec<Entry>>);
 
-pub(crate) struct Index {
+pub(crate) struct Index<'a> {
     gaps: Vec<Gap>,
-    chunks: Vec<(usize, Vec<Source>)>,
+    chunks: Vec<Chunk<'a>>,
+}
+
+struct Chunk<'a> {
+    length: usize,
+    first_topic: &'a str,
+    /// Decoded only if the chunk may be wanted, because a large fleet has a long index.
+    sources: Reader<'a>,
 }
 
 impl Visitor for Everything {
@@ -80,19 +87,29 @@ pub(crate) fn read(
     let length = folder.read(&name, end, 4)?.try_into().map_err(|_| damaged())?;
     let length = u32::from_le_bytes(length);
     let index = frame_at(end.checked_sub(length.into()).ok_or_else(damaged)?, length as usize)?;
-    let index = bytes::inflate(&index).and_then(|index| Index::read(&index)).ok_or_else(damaged)?;
+    let inflated = bytes::inflate(&index).ok_or_else(damaged)?;
+    let index = Index::read(&inflated).ok_or_else(damaged)?;
     let mut wanted = Vec::new();
     let mut at = MAGIC.len() as u64;
-    for (length, sources) in &index.chunks {
-        if let Some(last) = sources.iter().rposition(|source| visitor.wants(source)) {
-            wanted.push((frame_at(at, *length)?, &sources[..=last]));
+    for (place, chunk) in index.chunks.iter().enumerate() {
+        let next_topic = index.chunks.get(place + 1).map(|next| next.first_topic);
+        if visitor.wants_range(chunk.first_topic, next_topic) {
+            let mut sources = chunk.sources().ok_or_else(damaged)?;
+            if let Some(last) = sources.iter().rposition(|source| visitor.wants(source)) {
+                sources.truncate(last + 1);
+                wanted.push((frame_at(at, chunk.length)?, sources));
+            }
         }
-        at = at.saturating_add(*length as u64);
+        at = at.saturating_add(chunk.length as u64);
     }
     for (chunk, sources) in wanted {
+        // The earlier chunks may have filled a page.
+        if !visitor.wants_range(&sources[0].topic, None) {
+            break;
+        }
         let chunk = bytes::inflate(&chunk).ok_or_else(damaged)?;
         let (_, mut tracks) = Unpacker::new(&chunk).ok_or_else(damaged)?;
-        for source in sources {
+        for source in &sources {
             let entries = tracks.next_track(visitor.wants(source)).ok_or_else(damaged)?;
             if !entries.is_empty() {
                 visitor.visit(source, entries);
@@ -102,19 +119,27 @@ pub(crate) fn read(
     Ok(index.gaps)
 }
 
-impl Index {
-    pub fn read(inflated: &[u8]) -> Option<Self> {
+impl<'a> Index<'a> {
+    pub fn read(inflated: &'a [u8]) -> Option<Self> {
         let [mut from] = Reader(inflated).sections()?;
         let mut index = Self { gaps: gaps::read(&mut from)?, chunks: Vec::new() };
         while !from.0.is_empty() {
             let length = from.count()?;
-            let mut list = Reader(from.bytes()?);
-            let mut sources = Vec::new();
-            while !list.0.is_empty() {
-                sources.push(Source::read(&mut list)?);
-            }
-            index.chunks.push((length, sources));
+            let sources = Reader(from.bytes()?);
+            let first_topic = Reader(sources.0).text()?;
+            index.chunks.push(Chunk { length, first_topic, sources });
         }
         Some(index)
+    }
+}
+
+impl Chunk<'_> {
+    fn sources(&self) -> Option<Vec<Source>> {
+        let mut list = self.sources;
+        let mut sources = Vec::new();
+        while !list.0.is_empty() {
+            sources.push(Source::read(&mut list)?);
+        }
+        Some(sources)
     }
 }

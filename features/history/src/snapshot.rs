@@ -33,6 +33,8 @@ pub struct Snapshot {
     now_ms: u64,
     /// The place of each device in the selection.
     pub(crate) devices: BTreeMap<String, usize>,
+    /// Those of the form `NODE:DEVICE`. The cloud knows the devices of a site under such names.
+    of_sites: Vec<(String, usize)>,
     described: TopicTable<usize>,
     passed_on_ms: Box<PassedOn>,
     pub(crate) query: Query,
@@ -75,13 +77,16 @@ impl Snapshot {
         for (place, filter) in &query.selection.described {
             described.insert(&Arc::from(&**filter), *place);
         }
+        let devices = query.selection.devices.iter().cloned().zip(0..);
+        let devices: BTreeMap<String, usize> = devices.collect();
         Self {
+            of_sites: devices.clone().into_iter().filter(|(name, _)| name.contains(':')).collect(),
+            devices,
             described,
             passed_on_ms: Box::new(|_| None),
             folder,
             node: node.to_owned(),
             now_ms,
-            devices: query.selection.devices.iter().cloned().zip(0..).collect(),
             query,
             files: Vec::new(),
             blocks: Vec::new(),
@@ -161,14 +166,18 @@ impl Snapshot {
         let levels = source.topic.split('/');
         let named = [&*source.user, &*source.client_id].into_iter().chain(levels.clone());
         let mut places: Vec<_> = named.filter_map(|name| self.devices.get(name).copied()).collect();
-        // The cloud knows the devices of a site under its name.
-        let senders = [&*source.user, &*source.client_id].into_iter();
-        places.extend(senders.filter_map(|it| self.devices.get(&format!("{}:{it}", self.node))));
-        if source.client_id.is_empty() {
-            // The topic of a message from a leaf usually begins with the name of that leaf.
-            for node in [&*self.node].into_iter().chain(levels.clone().next()) {
-                let own = |level| self.devices.get(&format!("{node}:{level}"));
-                places.extend(levels.clone().filter_map(own));
+        // The topic of a message from a leaf usually begins with the name of that leaf.
+        let first_level = levels.clone().next().unwrap_or_default();
+        for (name, place) in &self.of_sites {
+            let at = |node: &str| name.strip_prefix(node)?.strip_prefix(':');
+            let is_sender =
+                at(&self.node).is_some_and(|it| it == source.user || it == source.client_id);
+            let is_level =
+                |node| at(node).is_some_and(|it| levels.clone().any(|level| level == it));
+            if is_sender
+                || source.client_id.is_empty() && (is_level(&self.node) || is_level(first_level))
+            {
+                places.push(*place);
             }
         }
         self.described.matches(&source.topic, |place| places.push(*place));

@@ -58,6 +58,11 @@ pub(crate) struct Entry {
 
 /// Receives the messages of files, one source at a time.
 pub(crate) trait Visitor {
+    /// Whether any source in a range of topics may be wanted. A range without an end has all further topics.
+    fn wants_range(&self, _first: &str, _last: Option<&str>) -> bool {
+        true
+    }
+
     fn wants(&mut self, source: &Source) -> bool;
     fn visit(&mut self, source: &Source, entries: Vec<Entry>);
 }
