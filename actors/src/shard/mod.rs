@@ -130,7 +130,8 @@ pub use feed::{
 pub use routing::backlogs::{GROUPS_SHOWN_MAX, GroupBacklog};
 pub use routing::publish::LocalPublish;
 pub use routing::recording::{
-    Missed, RECORDED_PAYLOAD_BYTES_MAX, RECORDING, RECORDING_BYTES_MAX, Recorded, Recording,
+    Missed, RECORDED_PAYLOAD_BYTES_MAX, RECORDING, RECORDING_BYTES_MAX, RECORDING_GROWN, Recorded,
+    Recording,
 };
 pub use routing::service::Service;
 pub use session::link_waits::{LINK_WAIT_MS_MAX, RETURN_WAIT_MS_MAX};

@@ -21,6 +21,12 @@ use crate::shard::{Event, History, Router, Scheduler, ShardConfig};
 /// The name in the [`Event::Feed`] that announces the first message of a batch.
 pub const RECORDING: &str = "recording";
 
+/// The name in the [`Event::Feed`] that announces that a batch is no longer small.
+pub const RECORDING_GROWN: &str = "recording-grown";
+
+/// The reader may let a smaller batch wait.
+const SMALL_BYTES: usize = 64 << 10;
+
 /// Messages that wait for the history. From half of this on, each sender may add only 64 KiB. Further messages are left out
 /// of the history, which shows a gap. Metric: `outpost_history_messages_lost_total`.
 pub const RECORDING_BYTES_MAX: usize = 8 << 20;
@@ -124,7 +130,15 @@ impl Recording {
 
 impl Router {
     pub(crate) fn take_recording(&mut self) -> Recording {
-        std::mem::take(&mut self.recording)
+        // The next batch is mostly as large as this one, and each growth of a buffer copies it.
+        let Recording { heads, texts, payloads, .. } = &self.recording;
+        let next = Recording {
+            heads: Vec::with_capacity(heads.len()),
+            texts: String::with_capacity(texts.len()),
+            payloads: Vec::with_capacity(payloads.len()),
+            ..Recording::default()
+        };
+        std::mem::replace(&mut self.recording, next)
     }
 }
 
@@ -176,9 +190,13 @@ impl History<'_> {
         let client_id = slot.map_or("", |slot| &*slot.client_id);
         let user = slot.and_then(|slot| slot.user.as_deref()).unwrap_or_default();
         let lengths = [topic.len(), client_id.len(), user.len(), payload.len()];
+        let was_small = batch.bytes() < SMALL_BYTES;
         batch.heads.push(Head { lengths: lengths.map(|length| length as u32), ..head });
         batch.texts.extend([topic, client_id, user]);
         batch.payloads.extend_from_slice(payload);
+        if was_small && batch.bytes() >= SMALL_BYTES {
+            self.events.push_back(Event::Feed(RECORDING_GROWN.into()));
+        }
     }
 }
 

@@ -13,7 +13,7 @@ mod routes;
 use std::sync::{Arc, Weak};
 
 use actix_web::web::{Data, ServiceConfig};
-use outpost_actors::shard::{RECORDING, ShardConfig};
+use outpost_actors::shard::{RECORDING, RECORDING_GROWN, ShardConfig};
 use outpost_actors::tree::ChildSpec;
 use outpost_devices::{Removal, Scope};
 use outpost_flow::log_limit::LimitNotices;
@@ -49,6 +49,7 @@ struct Shared {
     counts: readers::Counts,
     notices: Mutex<LimitNotices>,
     signal: Arc<Notify>,
+    has_grown: Arc<Notify>,
     live: LiveConfig,
     data_thread: DataThreadHandle,
     peers: Peers,
@@ -110,6 +111,7 @@ impl HistoryFeature {
             counts: readers::Counts::default(),
             notices: Mutex::default(),
             signal: node.data_thread.feed_signal(RECORDING),
+            has_grown: node.data_thread.feed_signal(RECORDING_GROWN),
             live: node.live.clone(),
             data_thread: node.data_thread.clone(),
             peers: node.peers.clone(),

@@ -22,6 +22,9 @@ use crate::system::clock;
 /// The time in which a batch grows. Shorter: more wake-ups; longer: a burst fills the batch.
 const GATHER: Duration = Duration::from_millis(100);
 
+/// The further time in which a small batch grows. Each batch wakes three threads, which costs more than a few messages do.
+const GATHER_SMALL: Duration = Duration::from_millis(900);
+
 /// The longest wait of a stop for the disk.
 const STOP_WAIT: Duration = Duration::from_secs(5);
 
@@ -40,10 +43,19 @@ impl Shared {
             let Some(due_ms) = due_ms.await else { return };
             let wait_ms = due_ms.map(|due_ms| due_ms.saturating_sub(clock::now().mono_ms));
             tokio::select! {
-                () = self.signal.notified() => sleep(GATHER).await,
+                () = self.signal.notified() => self.gather().await,
                 () = sleep(Duration::from_millis(wait_ms.unwrap_or(0))), if wait_ms.is_some() => {}
                 Ok(()) = live.changed() => {}
             }
+        }
+    }
+
+    /// Waits while a batch grows.
+    async fn gather(&self) {
+        sleep(GATHER).await;
+        // The first batch stores the mark by which the next start recognizes a crash.
+        if self.figures.lock().recorded > 0 {
+            _ = timeout(GATHER_SMALL, self.has_grown.notified()).await;
         }
     }
 
