@@ -150,6 +150,10 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // TLS mostly has one record. `send` passes by the kernel's checks for files, which `writev` makes.
+        if let [only] = slices {
+            return self.poll_write(cx, only);
+        }
         let length = slices.iter().map(|slice| slice.len()).sum();
         self.poll_put(cx, |mut stream| stream.write_vectored(slices), length)
     }
