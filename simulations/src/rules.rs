@@ -81,7 +81,7 @@ impl Rules {
             takeover_ms: 10_000,
             seat: Seat::Lone,
             pool: [].into(),
-            gather_ms: [].into(),
+            gathering: [].into(),
         };
         let rules = RULES
             .iter()

@@ -39,10 +39,6 @@ struct Sender {
     behind_until_ms: u64,
 }
 
-/// Of the nodes that have sent to a rule, the one whose readings gather longest. It may have readings for any window.
-#[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct LongestGathering(Option<u64>);
-
 /// The other nodes, and the waits of one rule.
 pub(crate) struct Waits<'a> {
     pub links: &'a BTreeMap<u64, Link>,
@@ -157,24 +153,6 @@ impl Progress {
             None => now_ms.saturating_sub(TRANSIT_MS),
         };
         sender.reached_ms.max(silent_ms)
-    }
-}
-
-impl LongestGathering {
-    pub fn handle_message(&mut self, node: u64, gather_ms: &BTreeMap<u64, u64>) {
-        if self.0.is_none_or(|longest| gather_ms.get(&node) > gather_ms.get(&longest)) {
-            self.0 = Some(node);
-        }
-    }
-
-    /// The time for which readings for a window of these sources may still gather at a site.
-    pub fn wait_ms(self, sources: Sources, gather_ms: &BTreeMap<u64, u64>) -> u64 {
-        let of_source = match sources {
-            Sources::Node(node) => gather_ms.get(&node),
-            Sources::Several if self.0.is_none() => gather_ms.values().max(),
-            Sources::Several | Sources::Local => None,
-        };
-        of_source.max(self.0.and_then(|node| gather_ms.get(&node))).copied().unwrap_or(0)
     }
 }
 

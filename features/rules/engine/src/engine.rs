@@ -14,6 +14,7 @@ use outpost_wasm::{Catalog, Runtime};
 
 use crate::aside::Asides;
 use crate::cluster::Cluster;
+use crate::gathering::GatheringSite;
 use crate::judge::Judge;
 use crate::lineage::Tokens;
 use crate::placement::Spot;
@@ -49,8 +50,7 @@ pub struct Settings {
     pub seat: Seat,
     /// The other members of the pool.
     pub pool: BTreeSet<NodeId>,
-    /// The sites whose readings gather, each with the longest wait of a reading.
-    pub gather_ms: BTreeMap<u64, u64>,
+    pub gathering: Arc<[GatheringSite]>,
 }
 
 pub struct Engine {
@@ -206,9 +206,11 @@ impl Engine {
         self.cluster.review();
     }
 
-    /// Replaces [`Settings::gather_ms`]. No rule needs a turn for that.
-    pub fn set_gathering(&mut self, gather_ms: BTreeMap<u64, u64>) {
-        self.settings.gather_ms = gather_ms;
+    /// Replaces [`Settings::gathering`]. No rule needs a turn for that.
+    pub fn set_gathering(&mut self, sites: Arc<[GatheringSite]>) {
+        if self.settings.gathering != sites {
+            self.settings.gathering = sites;
+        }
     }
 
     /// Ends the quarantine of a rule.

@@ -18,6 +18,7 @@ mod commit;
 mod definition;
 mod engine;
 mod events;
+mod gathering;
 mod held;
 mod history;
 mod hold;
@@ -49,6 +50,7 @@ pub use definition::{
     check_name,
 };
 pub use engine::{Engine, Settings};
+pub use gathering::GatheringSite;
 pub use history::{History, Version};
 pub use judge::{ShadowError, Surroundings};
 pub use outpost_actors::shard::RULE_FEEDS;

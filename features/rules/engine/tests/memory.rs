@@ -130,7 +130,7 @@ fn a_trial_with_templates_takes_less_than_three_times_the_payload() {
         backlog_wait_ms: 1,
         seat: outpost_rule_engine::Seat::Lone,
         pool: BTreeSet::new(),
-        gather_ms: [].into(),
+        gathering: [].into(),
     };
     let trial = Engine::new(settings).trial();
     let payload = array(r#"{"v":1}"#);

@@ -19,7 +19,7 @@ mod surroundings;
 mod wired;
 mod wiring;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -33,7 +33,7 @@ use outpost_devices::{Removal, Scope};
 use outpost_model::{Meter, NodeId, Observe};
 use outpost_pool::Pool;
 use outpost_problems::ListedProblem;
-use outpost_rule_engine::{Engine, RULE_FEEDS, Settings};
+use outpost_rule_engine::{Engine, GatheringSite, RULE_FEEDS, Settings};
 use outpost_rule_sql::StateLimits;
 use outpost_store::disk::DiskStore;
 use outpost_wasm::Catalog;
@@ -330,12 +330,14 @@ fn settings(config: &Config, leaves: &Leaves, registry: &Registry) -> Settings {
         takeover_ms: limits.takeover_s as u64 * 1_000,
         seat: jobs::seat(config, leaves),
         pool: others.map(NodeId::from_name).collect(),
-        gather_ms: gather_ms(leaves),
+        gathering: gathering_sites(leaves),
     }
 }
 
-fn gather_ms(leaves: &Leaves) -> BTreeMap<u64, u64> {
+fn gathering_sites(leaves: &Leaves) -> Arc<[GatheringSite]> {
     let all = leaves.all();
-    let waits = all.iter().map(|(id, leaf)| (id.0, leaf.metering.gather_ms()));
-    waits.filter(|(_, wait_ms)| *wait_ms > 0).collect()
+    let gathering = all.values().filter(|leaf| leaf.metering.gather_s > 0);
+    gathering
+        .map(|it| GatheringSite { wait_ms: it.metering.gather_ms(), up: it.share.up().to_vec() })
+        .collect()
 }

@@ -274,8 +274,8 @@ impl RuleFeature {
             self.briefly(|running| running.engine.set_settings(settings)).await;
         }
         if news(&mut sources.leaves).is_some() {
-            let gather_ms = super::gather_ms(&self.0.leaves);
-            self.briefly(|running| running.engine.set_gathering(gather_ms)).await;
+            let sites = super::gathering_sites(&self.0.leaves);
+            self.briefly(|running| running.engine.set_gathering(sites)).await;
         }
         if let Some(catalog) = news(&mut sources.modules) {
             self.briefly(move |running| running.engine.set_modules(&catalog)).await;

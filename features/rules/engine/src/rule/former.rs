@@ -141,7 +141,7 @@ mod tests {
             backlog_wait_ms: 0,
             seat: crate::Seat::Lone,
             pool: [].into(),
-            gather_ms: [].into(),
+            gathering: [].into(),
         }
     }
 

@@ -25,8 +25,9 @@ pub(crate) use turn::{Round, event_of};
 use self::share::Share;
 use self::timers::Timers;
 use crate::aside::Aside;
-use crate::backlog::{LongestGathering, Progress};
+use crate::backlog::Progress;
 use crate::cluster::Cluster;
+use crate::gathering::GatheringWait;
 use crate::placement::Spot;
 use crate::request::Congestion;
 use crate::rows::Home;
@@ -73,7 +74,7 @@ pub(crate) struct Rule {
     pub wake_ms: Option<u64>,
     pub strikes: Strikes,
     progress: Progress,
-    gathering: LongestGathering,
+    gathering: GatheringWait,
     pub congestion: Option<Congestion>,
     /// The reason why the last turn could not read or evaluate.
     pub obstacle: Option<String>,
@@ -135,7 +136,7 @@ impl Rule {
             wake_ms: None,
             strikes: Strikes::default(),
             progress: Progress::default(),
-            gathering: LongestGathering::default(),
+            gathering: GatheringWait::default(),
             congestion: None,
             obstacle: None,
             aside,

@@ -16,7 +16,6 @@ impl Turn<'_, '_> {
         {
             let cluster = self.round.cluster;
             let link = cluster.links.get(&node.0).or_else(|| cluster.sites.get(&node.0));
-            self.rule.gathering.handle_message(node.0, &self.round.judge.settings.gather_ms);
             self.rule.progress.handle_message(
                 node.0,
                 entry.wall_ms.min(arrived_ms),
@@ -70,12 +69,11 @@ impl Turn<'_, '_> {
             is_shared: is_starting || program.plan.has_one_group(),
             away_ms: &away_ms,
         };
-        let lag_ms = shared.map_or(0, |shared| shared.lag_ms);
-        let gathering = self.rule.gathering;
+        let gathering_ms = self.rule.gathering.wait_ms(&program.plan, &settings.gathering);
+        let lag_ms = shared.map_or(0, |shared| shared.lag_ms) + gathering_ms;
         while !self.is_over() {
             let progress = &self.rule.progress;
             let reached_ms = |sources| {
-                let lag_ms = lag_ms + gathering.wait_ms(sources, &settings.gather_ms);
                 progress.reached_ms(sources, now_ms, &waits).saturating_sub(lag_ms).min(wall_ms)
             };
             let closed =
