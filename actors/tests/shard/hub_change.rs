@@ -1,6 +1,7 @@
 //! A leaf changes its hub, or a gateway is replaced: what was acknowledged arrives, once and in order.
 
 use outpost_actors::shard::FeedSpec;
+use outpost_membership::Lane;
 use outpost_model::{Share, TopicFilter};
 
 use crate::leaves::{send, subscriber};
@@ -117,6 +118,26 @@ fn a_standby_deletes_its_copies_only_when_the_leaf_has_the_messages() {
     assert_eq!(world.drain(device), ["1", "2"]);
     settle(&mut world);
     assert_eq!(MEMBERS.map(|node| world.leaf(node, LEAF).messages), [0; 3]);
+}
+
+#[test]
+fn a_standby_that_has_restarted_learns_again_which_readings_the_hub_has_passed_on() {
+    let mut world = fleet();
+    world.shard_mut(OLD).set_standbys(vec![node_id(NEW)]);
+    let app = subscriber(&mut world, OLD, "a/#", 1);
+    settle(&mut world);
+    world.hold_lane(OLD, LEAF, Lane::Control);
+    send_all(&mut world, LEAF, "a/x", 1, &["passed on"]);
+    settle(&mut world);
+    assert_eq!(world.drain(app), ["passed on"]);
+    world.take_down(NEW);
+    world.relink(NEW, &[OLD, THIRD]);
+    settle(&mut world);
+    let late = subscriber(&mut world, NEW, "a/#", 1);
+    lose_hub(&mut world);
+    send_all(&mut world, LEAF, "a/x", 1, &["new"]);
+    settle(&mut world);
+    assert_eq!(world.drain(late), ["new"]);
 }
 
 /// Commands wait for the absent leaf, more than the window of an outbox holds. Then the member `NEW` loses its disk.

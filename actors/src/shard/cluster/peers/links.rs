@@ -171,6 +171,7 @@ impl Shard {
         self.begin_counting_interest();
         self.takeover.wait_for_peer(id);
         self.peers.end_stranded(id);
+        self.peers.repeat_passed(id, self.now);
         if is_new {
             self.peers.assign_packet_ids(&mut self.takeover, &self.config);
             self.arrivals().keep_receipts_if_alone();

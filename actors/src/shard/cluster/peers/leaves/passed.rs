@@ -5,7 +5,7 @@
 
 use outpost_membership::PeerFrame;
 use outpost_membership::leaf::{CopyNote, LeafCursors, NOTE_LEAVES, Passed};
-use outpost_model::NodeId;
+use outpost_model::{NodeId, Now};
 
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{Peers, Shard, ShardJournal};
@@ -24,6 +24,14 @@ impl Peers {
                 let note = PeerFrame::CopyNote(CopyNote::Passed(part.into()));
                 journal.hold(AfterSync::Peer(*standby, note));
             }
+        }
+    }
+
+    /// At a hub: a standby keeps the releases in memory, so each new link to it gets them again.
+    pub(in crate::shard::cluster::peers) fn repeat_passed(&mut self, member: NodeId, now: Now) {
+        if self.leaves.other_hubs.contains(&member) {
+            let linked = self.all.outer.iter().filter(|(_, leaf)| leaf.is_up());
+            linked.for_each(|(id, _)| self.leaves.look_at(*id, now));
         }
     }
 
