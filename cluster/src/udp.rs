@@ -8,6 +8,7 @@ use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -19,12 +20,17 @@ use quinn::{
 };
 use tokio::sync::broadcast;
 
+use crate::usage::Transport;
+
 /// The shortest packet that gets a stateless reset. Its first byte marks a short header.
 pub(crate) const PROBE: [u8; 22] = [0x40; 22];
 /// Unread probes and answers. The oldest are overwritten, and their senders repeat them.
 const UNREAD_MAX: usize = 256;
 /// After a restart, the packets of many sites need their resets at once.
 const RESET_INTERVAL: Duration = Duration::from_millis(1);
+
+/// In the first byte of each packet of a handshake (RFC 9000, §17.2).
+const LONG_HEADER: u8 = 0x80;
 
 /// The socket under the endpoint.
 #[derive(Debug)]
@@ -33,6 +39,7 @@ pub(crate) struct UdpPort {
     bound: IpAddr,
     probes: broadcast::Sender<SocketAddr>,
     answers: broadcast::Sender<SocketAddr>,
+    dial_bytes: AtomicU64,
 }
 
 pub(crate) fn open(
@@ -46,6 +53,7 @@ pub(crate) fn open(
         bound: bind.ip(),
         probes: broadcast::Sender::new(UNREAD_MAX),
         answers: broadcast::Sender::new(UNREAD_MAX),
+        dial_bytes: AtomicU64::new(0),
     });
     let mut config = EndpointConfig::new(Arc::new(reset_key));
     config.cid_generator(|| Box::new(RandomIds)).min_reset_interval(RESET_INTERVAL);
@@ -62,7 +70,7 @@ impl UdpPort {
 
     pub(crate) fn send_probe(&self, addr: SocketAddr) {
         // A full socket loses the probe, as the network may.
-        let _ = self.socket.try_send(&Transmit {
+        let _ = self.try_send(&Transmit {
             destination: self.mapped(addr),
             ecn: None,
             contents: &PROBE,
@@ -79,6 +87,11 @@ impl UdpPort {
     /// The source addresses of probes that arrive from now on.
     pub(crate) fn incoming_probes(&self) -> broadcast::Receiver<SocketAddr> {
         self.probes.subscribe()
+    }
+
+    /// The IP bytes of the probes and handshakes that this node has sent. A dial that fails has no link to count them.
+    pub(crate) fn dial_bytes(&self) -> u64 {
+        self.dial_bytes.load(Relaxed)
     }
 
     fn mapped(&self, addr: SocketAddr) -> SocketAddr {
@@ -109,7 +122,13 @@ impl AsyncUdpSocket for UdpPort {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.socket.try_send(transmit)
+        self.socket.try_send(transmit)?;
+        let Transmit { contents, destination, .. } = transmit;
+        if *contents == PROBE || contents.first().is_some_and(|byte| byte & LONG_HEADER != 0) {
+            let bytes = contents.len() as u64 + Transport::Udp.overhead_bytes(*destination);
+            self.dial_bytes.fetch_add(bytes, Relaxed);
+        }
+        Ok(())
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

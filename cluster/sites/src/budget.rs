@@ -15,6 +15,8 @@ pub struct MonthlyBytes {
     /// The date at which the month ends.
     end_ms: u64,
     used: u64,
+    /// The end and the bytes of the month before. A clock that was wrong may return to it.
+    former: (u64, u64),
     /// The bytes of the latest running time, and that time.
     recent: (u64, u64),
     /// The link's count and the monotonic clock at the last call.
@@ -26,8 +28,8 @@ impl MonthlyBytes {
     /// Continues from the [`MonthlyBytes::poll_row`] of the last run. `total` is the link's count.
     pub fn new(row: Option<&[u8]>, total: u64, now_ms: u64) -> Self {
         let stored = row.and_then(|row| serde_json::from_slice(row).ok());
-        let (end_ms, used, recent) = stored.unwrap_or_default();
-        Self { end_ms, used, recent, seen: (total, now_ms), unwritten: 0 }
+        let (end_ms, used, former, recent) = stored.unwrap_or_default();
+        Self { end_ms, used, former, recent, seen: (total, now_ms), unwritten: 0 }
     }
 
     /// Takes the link's count, which begins again with the cluster part. Without a certain date, the month goes on.
@@ -35,8 +37,11 @@ impl MonthlyBytes {
         let (before, before_ms) = std::mem::replace(&mut self.seen, (total, now_ms));
         let bytes = total.checked_sub(before).unwrap_or(total);
         let end_ms = certain_date_ms.and_then(month_ms).map_or(self.end_ms, |month| month.end);
-        if ![0, end_ms].contains(&std::mem::replace(&mut self.end_ms, end_ms)) {
-            self.used = 0;
+        let last_end_ms = std::mem::replace(&mut self.end_ms, end_ms);
+        if ![0, end_ms].contains(&last_end_ms) {
+            let (former_end_ms, former) = self.former;
+            self.former = (last_end_ms, self.used);
+            self.used = if end_ms == former_end_ms { former.saturating_add(self.used) } else { 0 };
         }
         self.used = self.used.saturating_add(bytes);
         self.unwritten += bytes;
@@ -64,7 +69,8 @@ impl MonthlyBytes {
     pub fn poll_row(&mut self) -> Option<Vec<u8>> {
         (self.unwritten >= STEP_BYTES).then(|| {
             self.unwritten = 0;
-            serde_json::to_vec(&(self.end_ms, self.used, self.recent)).expect("numbers")
+            serde_json::to_vec(&(self.end_ms, self.used, self.former, self.recent))
+                .expect("numbers")
         })
     }
 }
@@ -98,6 +104,14 @@ mod tests {
         let may_ms = APRIL_MS + 30 * DAY_MS;
         month.count(11 * MB, 11 * DAY_MS, Some(may_ms));
         assert_eq!((month.used(), month.forecast(may_ms)), (0, 31 * MB));
+    }
+
+    #[test]
+    fn a_clock_that_was_wrong_for_a_while_loses_no_bytes() {
+        let mut month = after_ten_days_of_a_megabyte();
+        month.count(11 * MB, 11 * DAY_MS, Some(APRIL_MS + 400 * DAY_MS));
+        month.count(12 * MB, 12 * DAY_MS, Some(APRIL_MS + 12 * DAY_MS));
+        assert_eq!(month.used(), 12 * MB);
     }
 
     #[test]

@@ -112,11 +112,12 @@ impl Cluster {
         }
     }
 
-    /// At a leaf: the IP bytes of its links since the cluster part has started, in both directions.
+    /// At a leaf: the IP bytes of its links and dials since the cluster part has started, in both directions.
     pub fn uplink_bytes(&self) -> u64 {
         let peers = self.context.links.lock();
         let usages = peers.values().map(|peer| peer.counters.usage());
-        usages.map(|usage| usage.bytes_in + usage.bytes_out).sum()
+        let of_links: u64 = usages.map(|usage| usage.bytes_in + usage.bytes_out).sum();
+        of_links + self.context.udp.dial_bytes()
     }
 
     /// For a stop: no frame waits any more to share a packet. The ping of a leaf asks its hub for the same.

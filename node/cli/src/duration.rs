@@ -35,7 +35,7 @@ impl Times {
         });
         let allowed = time_ms.filter(|ms| (parse_ms(min)..=parse_ms(max)).contains(&Some(*ms)));
         allowed.and_then(|ms| T::try_from(ms.div_ceil(unit_ms)).ok()).ok_or_else(|| {
-            format!("give a time from {min} to {max}, such as 90s, 5m or 2h; a number alone has the unit {bare_unit}")
+            format!("give a time from {min} to {max}; a number alone has the unit {bare_unit}")
         })
     }
 }
