@@ -42,6 +42,11 @@ async fn a_leak_goes_ahead_of_waiting_alarms_which_share_posts_and_all_arrive_on
     queued(WEAK).await;
     gateway.publish("sensors/room-250", r#"{"water_leak":true}"#, 1).await;
     queued(WEAK + 1).await;
+    let listed = async |words| run(site.http, &format!("fleet alarms --json{words}")).await;
+    for oldest_or_newest in [" room-0", " room-299"] {
+        assert_eq!(listed(oldest_or_newest).await.stdout.lines().count(), 1);
+    }
+    assert!(listed("").await.stderr.contains("101 further alarms are left out"));
     site.restart().await;
     hook.start().await;
     site.reaches("idle").await;

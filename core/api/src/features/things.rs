@@ -24,6 +24,7 @@ routes! {
     }
     /// List the failures and recoveries of all devices within the last day, and older failures that last. The newest first.
     ListAlarms = GET "/api/v1/alarms" for Viewer {
+        query: AlarmsQuery,
         answer: Alarms,
     }
     /// List the alarms that have ended in the last 90 days, the last end first.
@@ -129,6 +130,13 @@ queries! {
         pub search: Option<String>,
         pub parent: Option<String>,
         pub sort: Option<String>,
+    }
+
+    pub struct AlarmsQuery {
+        /// Only the alarms of the device with this name or title.
+        pub name: Option<String>,
+        /// Only the alarms of this site or member, and of its devices.
+        pub site: Option<String>,
     }
 
     pub struct EndedAlarmsQuery {
@@ -357,6 +365,8 @@ answers! {
         pub alarms: Vec<AlarmEntry>,
         /// Further alarms are left out.
         pub more: bool,
+        /// The number of open alarms, with those that are left out.
+        pub open: u64,
     }
 
     pub struct EndedAlarms {

@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 
 use clap::Args;
 use outpost_api::Route;
-use outpost_api::features::things::{AlarmEntry, EndedAlarmsQuery, ListAlarms, ListEndedAlarms};
+use outpost_api::features::things::{
+    AlarmEntry, AlarmsQuery, EndedAlarmsQuery, ListAlarms, ListEndedAlarms,
+};
 use outpost_node::system::clock::utc;
 use serde_json::json;
 
@@ -51,13 +53,14 @@ impl Alarms {
                 }
             }
         } else {
-            let list = api.call(ListAlarms::call())?;
-            if list.more && list.alarms.iter().all(|alarm| alarm.open) {
-                note.push_str(
-                    "further alarms are left out; `outpost fleet` lists all failing devices",
+            let query = AlarmsQuery { name: query.name, site: query.site };
+            let list = api.call(ListAlarms::call().query(&query))?;
+            alarms.extend(list.alarms.into_iter().filter(|alarm| alarm.open));
+            if let left_out @ 1.. = list.open.saturating_sub(alarms.len() as u64) {
+                note = format!(
+                    "{left_out} further alarms are left out; name a device or a site, or see `outpost fleet`"
                 );
             }
-            alarms.extend(list.alarms.into_iter().filter(|it| it.open && is_meant(it, &query)));
             alarms.sort_by_key(|alarm| alarm.severity != "critical");
         }
         let mut text = match (self.json, &alarms[..]) {
@@ -65,16 +68,13 @@ impl Alarms {
             (false, []) => "no alarms\n".to_owned(),
             (false, _) => table(&alarms),
         };
-        if !note.is_empty() && !self.json {
-            let _ = writeln!(text, "note: {}", one_line(&note));
+        match (note.is_empty(), self.json) {
+            (true, _) => {}
+            (false, true) => eprintln!("outpost: {}", one_line(&note)),
+            (false, false) => _ = writeln!(text, "note: {}", one_line(&note)),
         }
         output::print(&text)
     }
-}
-
-fn is_meant(alarm: &AlarmEntry, EndedAlarmsQuery { name, site, .. }: &EndedAlarmsQuery) -> bool {
-    name.as_ref().is_none_or(|it| *it == alarm.name || Some(it) == alarm.title.as_ref())
-        && site.as_ref().is_none_or(|site| *site == alarm.site)
 }
 
 fn table(alarms: &[AlarmEntry]) -> String {

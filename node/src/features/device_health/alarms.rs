@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use outpost_api::features::things::{
-    AlarmEntry, Alarms, EndedAlarmsQuery, ThingAcknowledgement, ThingEvent, ThingsChanged,
+    AlarmEntry, Alarms, AlarmsQuery, EndedAlarmsQuery, ThingAcknowledgement, ThingEvent,
+    ThingsChanged,
 };
-use outpost_health::{Acknowledgement, OpenAlarm, Severity, Thing};
+use outpost_health::{Acknowledgement, OpenAlarm, Thing};
 use serde_json::{Value, json};
 
 use super::Supervisor;
@@ -28,33 +29,43 @@ const DAY_MS: u64 = 86_400_000;
 type Stored = (Option<String>, u64, String, u64);
 
 impl Supervisor {
-    /// The most severe comes first, and then the newest.
-    pub(super) async fn open_alarms(&self) -> Vec<AlarmEntry> {
+    /// The first open alarms, and the number of all. The most severe comes first, and then the newest.
+    pub(super) async fn open_alarms(
+        &self,
+        AlarmsQuery { name, site }: &AlarmsQuery,
+        limit: usize,
+    ) -> (Vec<AlarmEntry>, usize) {
         self.catch_up_profiles().await;
         let health = self.health();
-        let is_uncertain = health.date().is_uncertain();
+        let is_meant = |thing: &Thing<'_>| {
+            name.as_deref().is_none_or(|it| it == thing.name() || Some(it) == thing.title())
+                && site.as_deref().is_none_or(|site| site == thing.site())
+        };
         let mut all = Vec::new();
-        for thing in health.alarmed() {
-            all.extend(thing.alarms().into_iter().map(|alarm| entry(thing, alarm, is_uncertain)));
+        for thing in health.alarmed().filter(is_meant) {
+            all.extend(thing.alarms().into_iter().map(|alarm| (thing, alarm)));
         }
-        drop(health);
-        all.sort_by_key(|alarm| (Severity::of(&alarm.severity), Reverse(alarm.began_ms)));
-        all
+        all.sort_by_cached_key(|(_, alarm)| (alarm.severity, Reverse(alarm.began_ms)));
+        let count = all.len();
+        let is_uncertain = health.date().is_uncertain();
+        let first = all.into_iter().take(limit);
+        (first.map(|(thing, alarm)| entry(thing, alarm, is_uncertain)).collect(), count)
     }
 
     /// The open alarms, and the failures and recoveries of the last day.
-    pub(super) async fn alarms(self: &Arc<Self>) -> Result<Alarms, ApiError> {
+    pub(super) async fn alarms(self: &Arc<Self>, query: AlarmsQuery) -> Result<Alarms, ApiError> {
         let since_ms = self.shard.clock().date_ms().saturating_sub(DAY_MS);
-        let query = EndedAlarmsQuery { limit: Some(ALARMS_LISTED_MAX), ..Default::default() };
-        let (ends, _) = self.ends_of_members(query).await?;
-        let mut alarms = self.open_alarms().await;
+        let AlarmsQuery { name, site } = query.clone();
+        let ended = EndedAlarmsQuery { name, site, limit: Some(ALARMS_LISTED_MAX), after: None };
+        let (ends, _) = self.ends_of_members(ended).await?;
+        let (mut alarms, open) = self.open_alarms(&query, ALARMS_LISTED_MAX).await;
         for end in ends.iter().filter(|end| end.timestamp >= since_ms) {
             alarms.extend(end.recovery().into_iter().chain(end.alarms()));
         }
-        let more = alarms.len() > ALARMS_LISTED_MAX;
+        let more = open.max(alarms.len()) > ALARMS_LISTED_MAX;
         alarms.truncate(ALARMS_LISTED_MAX);
         alarms.sort_by_key(|alarm| Reverse(alarm.event.at_ms));
-        Ok(Alarms { alarms, more })
+        Ok(Alarms { alarms, more, open: open as u64 })
     }
 
     pub(super) async fn acknowledge(

@@ -235,12 +235,18 @@ fn read(store: &dyn Store, query: &EndedAlarmsQuery, now: Date) -> Result<Vec<En
     let limit = query.limit.unwrap_or(USUAL_LIMIT).min(ALARMS_LISTED_MAX);
     let after = query.after.as_ref().and_then(|after| hex::decode(after).ok());
     let mut from = after.map_or_default(|after| [ENDED_ALARM_ROWS, &after, &[0]].concat());
+    // A search for a word of the name spares the parsing of nearly all other rows. JSON escapes no letter or digit.
+    let name = query.name.as_ref().or(query.site.as_ref()).map_or("", String::as_str);
+    let word = name.split(|it: char| !it.is_ascii_alphanumeric()).max_by_key(|word| word.len());
+    let may_match =
+        |row: &[u8]| str::from_utf8(row).is_ok_and(|it| it.contains(word.unwrap_or("")));
     let mut ends = Vec::new();
     while ends.len() < limit {
         let rows = store.scan(Space::Meta, ENDED_ALARM_ROWS, &from, PAGE_ROWS)?;
         let Some((last, _)) = rows.last() else { break };
         from = [last, &[0][..]].concat();
-        let all = rows.iter().filter_map(|(key, row)| {
+        let candidates = rows.iter().filter(|(_, row)| may_match(row));
+        let all = candidates.filter_map(|(key, row)| {
             let key = hex::encode(&key[ENDED_ALARM_ROWS.len()..]);
             Some(End { key, ..serde_json::from_slice(row).ok()? })
         });

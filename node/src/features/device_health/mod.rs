@@ -50,7 +50,7 @@ use outpost_actors::ports::Gate;
 use outpost_actors::reserved::OF_ALARMS;
 use outpost_actors::shard::{ALARM_EVENTS, Interest};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
-use outpost_api::features::things::{AlarmEntry, ThingsQuery};
+use outpost_api::features::things::{AlarmEntry, AlarmsQuery, ThingsQuery};
 use outpost_cluster::LinkHandle;
 use outpost_devices::{Removal, Scope};
 use outpost_discovery::Listener;
@@ -323,7 +323,7 @@ impl Judge for Supervisor {
     }
 
     fn alarms(self: Arc<Self>) -> BoxFuture<'static, Vec<AlarmEntry>> {
-        Box::pin(async move { self.open_alarms().await })
+        Box::pin(async move { self.open_alarms(&AlarmsQuery::default(), usize::MAX).await.0 })
     }
 
     fn topics_of(self: Arc<Self>, names: Vec<String>) -> BoxFuture<'static, Vec<Vec<String>>> {

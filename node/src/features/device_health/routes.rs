@@ -6,9 +6,9 @@ use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Path, Query, ReqData, ServiceConfig};
 use outpost_api::features::fleet_shadows::{DeltasQuery, FleetUpdate, ListDeltas, UpdateShadows};
 use outpost_api::features::things::{
-    AdoptDescriptions, Adoption, EndedAlarmsQuery, GetThing, ListAlarms, ListEndedAlarms,
-    ListThings, ListWatches, PauseThings, PutWatch, RemoveWatch, ThingQuery, ThingsChanged,
-    ThingsExport, ThingsQuery,
+    AdoptDescriptions, Adoption, AlarmsQuery, EndedAlarmsQuery, GetThing, ListAlarms,
+    ListEndedAlarms, ListThings, ListWatches, PauseThings, PutWatch, RemoveWatch, ThingQuery,
+    ThingsChanged, ThingsExport, ThingsQuery,
 };
 use outpost_shadow::json::{parse_exact, without_bom};
 use serde::de::DeserializeOwned;
@@ -62,8 +62,8 @@ async fn export(supervisor: Data<Supervisor>, query: Query<ThingsExport>) -> Ans
     super::export::csv(supervisor.into_inner(), query.into_inner()).await
 }
 
-async fn alarms(supervisor: Data<Supervisor>) -> Answer {
-    Ok(answer::<ListAlarms>(&within(supervisor.alarms()).await??))
+async fn alarms(supervisor: Data<Supervisor>, query: Query<AlarmsQuery>) -> Answer {
+    Ok(answer::<ListAlarms>(&within(supervisor.alarms(query.into_inner())).await??))
 }
 
 async fn ended(supervisor: Data<Supervisor>, query: Query<EndedAlarmsQuery>) -> Answer {
