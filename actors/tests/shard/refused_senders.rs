@@ -88,6 +88,18 @@ fn a_client_is_no_longer_named_if_the_rules_change_during_its_last_refusal() {
 }
 
 #[test]
+fn a_sleeping_client_with_a_clean_session_is_no_longer_named_when_a_rule_allows_it() {
+    let (mut world, rules) = guarded();
+    rules.deny("sensor", "t");
+    let sensor = world.connect(fleeting("sensor"));
+    (1..=3).for_each(|number| world.publish(sensor, publish("t", "", 1, number)));
+    world.disconnect(sensor);
+    assert_eq!(refused(&mut world), ["Message sensor t 3/3", "FutileMessage sensor t 3/3"]);
+    rules.allow_all();
+    assert_eq!(refused(&mut world), NONE);
+}
+
+#[test]
 fn a_slow_sender_stays_named_between_its_bursts_until_it_has_missed_three() {
     let (mut world, rules) = guarded();
     rules.deny("pump", "");

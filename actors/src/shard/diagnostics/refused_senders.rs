@@ -57,6 +57,8 @@ struct Followed {
     is_of_stall: bool,
     /// The connection of the last refusal, if a repeat would be refused too.
     connection: Option<u64>,
+    /// The sender of a refused message. The rules can then be asked while a client with a clean session sleeps.
+    identity: Option<Identity>,
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -112,9 +114,11 @@ impl Refusing<'_> {
         let connection = is_lasting.then_some(sent.connection);
         let all = notes.follow(Attempt::Message, &who.client_id);
         all.is_of_stall = is_of_stall;
+        all.identity = Some(who.clone());
         all.describe(object, is_denied, connection).refuse_last(sent, now_ms);
         if is_futile {
             let futile = notes.follow(Attempt::FutileMessage, &who.client_id);
+            futile.identity = Some(who.clone());
             let outcomes = futile.describe(object, is_denied, connection);
             outcomes.refuse(now_ms);
             if is_acknowledged {
@@ -318,12 +322,13 @@ impl Shard {
         if one.is_of_stall && self.journal.stalled().is_none() {
             return Some(false);
         }
-        let slot = self.sessions.get(self.sessions.of_client(client_id)?)?;
-        let lacks_rule = |action, topic| self.gate.lacks_rule(&slot.identity(), action, topic);
-        let allows = |action, topic| self.gate.allows(&slot.identity(), action, topic);
+        let slot = self.sessions.of_client(client_id).and_then(|at| self.sessions.get(at));
+        let who = slot.map(SessionSlot::identity).or_else(|| one.identity.clone())?;
+        let lacks_rule = |action, topic| self.gate.lacks_rule(&who, action, topic);
+        let allows = |action, topic| self.gate.allows(&who, action, topic);
         match attempt {
             Attempt::Subscription => {
-                let kept = slot.subscriptions.get(&one.object);
+                let kept = slot?.subscriptions.get(&one.object);
                 let is_revoked = kept.map(|subscriber| self.access.is_revoked(subscriber));
                 let filter = TopicFilter::pattern_of(&one.object);
                 let is_denied = one.is_denied && lacks_rule(Action::Subscribe, filter);
