@@ -70,8 +70,9 @@ impl Parts {
     pub fn last_values(mut self) -> LastValues {
         let limit = if let Question::Last { limit, .. } = self.query.question { limit } else { 0 };
         let has_any = self.parts.iter().any(|(_, part)| !part.last.is_empty());
-        let HistoryCoverage { nodes, unanswered, note, .. } =
-            self.coverage(self.unsearched().or_else(|| (!has_any).then(|| self.why_empty())));
+        let notes = [self.unsearched(), self.outdated(), (!has_any).then(|| self.why_empty())];
+        let note = notes.into_iter().flatten().reduce(|one, other| format!("{one}; {other}"));
+        let HistoryCoverage { nodes, unanswered, note, .. } = self.coverage(note);
         let mut values = Vec::new();
         let mut ends = Vec::new();
         for (_, part) in &mut self.parts {
@@ -208,6 +209,19 @@ impl Parts {
         Some(format!(
             "node {node} leaves out the topics without a message since {time} (LAST_SEARCH_TOPICS_MAX)"
         ))
+    }
+
+    /// Names the latest gap in which a listed last value may have had a successor.
+    fn outdated(&self) -> Option<String> {
+        let values = self.parts.iter().flat_map(|(_, part)| &part.last);
+        let oldest_ms = values.map(|value| value.timestamp).min()?;
+        let gaps = self.parts.iter().filter_map(|(node, part)| Some((node, part.last_gap?)));
+        let (node, gap) = gaps.max_by_key(|(_, gap)| gap.until_ms)?;
+        let time = utc(gap.until_ms);
+        (oldest_ms <= gap.until_ms).then(|| {
+            let cause = gap.cause.word();
+            format!("node {node} may lack messages up to {time} ({cause}), so an earlier value may not be the last one")
+        })
     }
 
     fn why_empty(&self) -> String {

@@ -67,6 +67,10 @@ pub(crate) fn add(gaps: &mut Vec<Gap>, gap: Gap) {
     }
 }
 
+pub(crate) fn latest(gaps: impl IntoIterator<Item = Gap>) -> Option<Gap> {
+    gaps.into_iter().max_by_key(|gap| gap.until_ms)
+}
+
 pub(crate) fn write(gaps: &[Gap], out: &mut Vec<u8>) {
     out.put(gaps.len() as u64);
     for gap in gaps {

@@ -93,6 +93,8 @@ pub struct Part {
     pub(crate) gaps: Vec<Gap>,
     /// Those with a cause that release 0.3 cannot read.
     pub(crate) more_gaps: Vec<Gap>,
+    /// Of last values: the node's last loss, whatever the span.
+    pub(crate) last_gap: Option<Gap>,
     /// Earlier messages may be deleted.
     pub(crate) kept_since_ms: u64,
     /// The search for last values has left out the files up to this time.

@@ -55,6 +55,8 @@ pub struct History {
     pending: Pending,
     /// Not on disk yet.
     gaps: Vec<Gap>,
+    /// The last loss that this run or the files of the last values know. A last value from before it may be outdated.
+    last_gap: Option<Gap>,
     last: LastValues,
     stamp: u64,
     /// The hour of the messages in the log and of the pending ones.
@@ -124,6 +126,7 @@ impl History {
             log: Log::new(1),
             pending: Pending::default(),
             gaps: Vec::new(),
+            last_gap: None,
             last: LastValues::default(),
             stamp: 0,
             hour: now.wall_ms / HOUR_MS,
@@ -262,6 +265,7 @@ impl History {
     pub fn handle_loss(&mut self, gap: Gap, now: Now) {
         self.figures.lost[gap.cause as usize] += gap.messages;
         gaps::add(&mut self.gaps, gap);
+        self.last_gap = gaps::latest(self.last_gap.into_iter().chain([gap]));
         self.flush_ms.get_or_insert(now.mono_ms + FLUSH_MS);
     }
 
@@ -327,6 +331,8 @@ impl History {
             snapshot.last_since_ms = oldest_ms;
             let selected = all.filter(|last| snapshot.lists(&last.source, last.stamp));
             snapshot.last = selected.take(limit.saturating_add(1)).cloned().collect();
+            snapshot.last_gap =
+                gaps::latest(self.last_gap.into_iter().chain(self.files.marks.gaps()));
             if !self.last.lacks_topics {
                 return snapshot;
             }
@@ -419,7 +425,8 @@ impl History {
     }
 
     fn restore_last_values(&mut self, now: Now) {
-        log::read(&self.log.blocks, &mut Restorer { table: &mut self.last, until_ms: u64::MAX });
+        let mut restorer = Restorer { table: &mut self.last, until_ms: u64::MAX };
+        let mut found = log::read(&self.log.blocks, &mut restorer);
         let Files { all, folder, .. } = &self.files;
         let is_kept =
             |file: &&File| file.kind == Kind::Messages && !self.files.is_expired(file, now.wall_ms);
@@ -427,8 +434,9 @@ impl History {
         for file in all.iter().rev().filter(is_kept).take(RESTORED_FILES) {
             let mut restorer = Restorer { table: &mut self.last, until_ms: file.last_ms() };
             // The queries that need a damaged file report it.
-            let _ = sealed::read(&**folder, file, &mut restorer);
+            found.extend(sealed::read(&**folder, file, &mut restorer).unwrap_or_default());
         }
+        self.last_gap = gaps::latest(found);
     }
 
     /// A crash has no `offline`, so the held values of this node end with the last thing that it has stored.

@@ -20,6 +20,9 @@ const CHUNK_BYTES: usize = 128 << 10;
 #[derive(Default)]
 pub(crate) struct Everything(pub BTreeMap<Source, Vec<Entry>>);
 
+/// Wants no message, for a reader of the gaps alone.
+pub(crate) struct Nothing;
+
 pub(crate) struct Index<'a> {
     gaps: Vec<Gap>,
     chunks: Vec<Chunk<'a>>,
@@ -43,6 +46,18 @@ impl Visitor for Everything {
             None => _ = self.0.insert(source.clone(), entries),
         }
     }
+}
+
+impl Visitor for Nothing {
+    fn wants_range(&self, _: &str, _: Option<&str>) -> bool {
+        false
+    }
+
+    fn wants(&mut self, _: &Source) -> bool {
+        false
+    }
+
+    fn visit(&mut self, _: &Source, _: Vec<Entry>) {}
 }
 
 pub(crate) fn write(messages: &Everything, gaps: &[Gap], effort: Effort) -> Vec<u8> {

@@ -44,6 +44,7 @@ pub struct Snapshot {
     pub(crate) gaps: Vec<Gap>,
     /// From the table of last values. The files and the log are there only if that table lacks topics.
     pub(crate) last: Vec<Last>,
+    pub(crate) last_gap: Option<Gap>,
     /// No last value is older.
     pub(crate) last_since_ms: u64,
     /// Earlier messages may be deleted.
@@ -93,6 +94,7 @@ impl Snapshot {
             pending: Vec::new(),
             gaps: Vec::new(),
             last: Vec::new(),
+            last_gap: None,
             last_since_ms: 0,
             kept_since_ms: 0,
         }
@@ -222,13 +224,20 @@ impl Scan<'_> {
         if page.newest_first {
             self.read_newest(&mut page);
         }
-        for ((first, _), file) in files.into_iter().filter(|((_, last), _)| *last >= start) {
-            if page.cut.is_none_or(|cut| first <= cut) {
+        let mut unread = Vec::new();
+        for ((first, last), file) in files {
+            if last >= start && page.cut.is_none_or(|cut| first <= cut) {
                 self.read_messages(file, &mut page)?;
+            } else {
+                unread.push(file);
             }
         }
         if !page.newest_first {
             self.read_newest(&mut page);
+        }
+        // A gap has a part in each file that was written meanwhile. A page that names it has the whole count.
+        for file in if self.part.gaps.is_empty() { Vec::new() } else { unread } {
+            self.read_messages(file, &mut sealed::Nothing)?;
         }
         self.part.has_more = page.cut.is_some();
         for (source, entry) in page.kept.into_values() {
@@ -265,6 +274,7 @@ impl Scan<'_> {
                 self.read_messages(file, &mut search)?;
             }
         }
+        self.part.last_gap = of.last_gap;
         self.part.has_more = search.page.len() > limit;
         self.part.last = search.page.values().take(limit).map(|last| of.last_value(last)).collect();
         Some(())

@@ -2,6 +2,7 @@
 
 mod replay;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use clap::Args;
@@ -185,6 +186,7 @@ impl History {
         let node = self.node.clone();
         let mut query = LastValuesQuery { topic, device, node, after: None, limit: None };
         let mut length = HISTORY_PAGE_MAX;
+        let mut notes = BTreeSet::new();
         loop {
             let page = self.fitting(&mut length, |length| {
                 query.limit = Some(length);
@@ -203,9 +205,9 @@ impl History {
                 };
             }
             output::print(&text)?;
-            let note = page.note.iter().filter(|_| page.next.is_none());
-            note.for_each(|note| eprintln!("outpost: {}", one_line(note)));
+            notes.extend(page.note);
             if page.next.is_none() {
+                notes.iter().for_each(|note| eprintln!("outpost: {}", one_line(note)));
                 page.unanswered
                     .iter()
                     .for_each(|node| eprintln!("outpost: node {node} did not answer"));
@@ -295,7 +297,7 @@ fn status(status: &HistoryStatus) -> String {
     text
 }
 
-/// A page sees only the part of a gap that lies in the files that it reads. Of two views of one gap, the fuller one stays.
+/// Several pages may name one gap. It may grow meanwhile, so the fuller view stays.
 fn add_gap(gaps: &mut Vec<HistoryGap>, gap: HistoryGap) {
     let is_same = |known: &&mut HistoryGap| {
         (&known.node, &known.cause) == (&gap.node, &gap.cause)

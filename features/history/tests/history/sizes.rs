@@ -1,7 +1,7 @@
 //! A large fleet gets the answers of a small one, and an answer says what it lacks.
 
 use outpost_api::features::history::HistoryCoverage;
-use outpost_history::{Question, Selection};
+use outpost_history::{Cause, Gap, Question, Selection};
 
 use crate::bench::{Bench, DAY, HOUR, MINUTE, SECOND, START};
 
@@ -66,6 +66,43 @@ fn each_topic_of_a_large_fleet_has_its_last_value() {
         assert!(found == expected, "{} of {}", found.len(), expected.len());
         bench.reopen();
     }
+}
+
+#[test]
+fn a_last_value_from_before_a_gap_says_that_it_may_not_be_the_last() {
+    let mut bench = Bench::new();
+    let note = |bench: &Bench| {
+        let question = Question::Last { after: None, limit: 9 };
+        bench.ask(bench.select("plant/door"), question).last_values().note
+    };
+    bench.send("plant/door", "closed");
+    bench.history.follow_date(false, bench.now);
+    bench.pass(MINUTE);
+    assert_eq!(note(&bench), None);
+    bench.send("plant/door", "open");
+    bench.reopen();
+    bench.pass(48 * HOUR);
+    assert!(note(&bench).unwrap().contains("(crash), so an earlier value may not be the last"));
+    bench.send("plant/door", "closed");
+    bench.history.end_batch();
+    assert_eq!(note(&bench), None);
+}
+
+#[test]
+fn a_page_counts_the_whole_of_a_gap_that_lies_in_several_files() {
+    let mut bench = Bench::new();
+    for messages in [3, 4] {
+        let (since_ms, until_ms) = (bench.now.wall_ms, bench.now.wall_ms);
+        (0..2).for_each(|_| bench.send("plant/a", "1"));
+        let gap = Gap { since_ms, until_ms, cause: Cause::Overload, messages };
+        bench.history.handle_loss(gap, bench.now);
+        bench.history.stop(bench.now);
+        bench.pass(10 * SECOND);
+        bench.reopen();
+    }
+    let question = Question::Messages { after: None, limit: 1, newest_first: false };
+    let gaps = bench.ask(bench.select("plant/a"), question).messages().coverage.gaps;
+    assert_eq!(gaps.iter().map(|gap| gap.messages).collect::<Vec<_>>(), [7]);
 }
 
 #[test]

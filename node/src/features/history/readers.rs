@@ -95,8 +95,12 @@ impl Shared {
             query.selection.described.extend(topics.into_iter().map(|topic| (place, topic)));
         }
         for (place, device) in query.selection.devices.iter().enumerate() {
+            // The cloud knows the devices of a site under the site's name.
+            let own = device.strip_prefix(&self.node).and_then(|rest| rest.strip_prefix(':'));
+            let names = own.into_iter().chain([device.as_str()]);
             // A clock that was far ahead at a removal must not hide the readings of the next holder.
-            let removed_ms = self.devices.passed_on_ms(device).filter(|at_ms| *at_ms <= now_ms);
+            let removed_ms = names.filter_map(|name| self.devices.passed_on_ms(name));
+            let removed_ms = removed_ms.filter(|at_ms| *at_ms <= now_ms).max();
             query.selection.passed_on_ms.extend(removed_ms.map(|at_ms| (place, at_ms)));
         }
         let node = self.node.clone();
