@@ -103,7 +103,26 @@ impl Progress {
         }
     }
 
-    pub fn reached_ms(&self, sources: Sources, now_ms: u64, waits: &Waits<'_>) -> u64 {
+    /// For a rule that has come to the entries of `arrived_ms`. A site that is up to date now may have linked after that time, and
+    /// its backlog then lies further down in the rule's queue.
+    pub fn reached_in_queue_ms(
+        &self,
+        sources: Sources,
+        arrived_ms: u64,
+        now_ms: u64,
+        waits: &Waits<'_>,
+    ) -> u64 {
+        let by_now_ms = self.reached_ms(sources, now_ms, waits);
+        match sources {
+            Sources::Node(node) if arrived_ms < now_ms && waits.sites.contains_key(&node) => {
+                let link = waits.sites.get(&node);
+                by_now_ms.min(self.of_node(node, link, arrived_ms, (waits.away_ms)(node)))
+            }
+            _ => by_now_ms,
+        }
+    }
+
+    fn reached_ms(&self, sources: Sources, now_ms: u64, waits: &Waits<'_>) -> u64 {
         let own_ms = match sources {
             Sources::Node(node) => {
                 let link = waits.link_of_only_source(node);
@@ -204,6 +223,22 @@ mod tests {
         assert_eq!(reached(&progress, Sources::Several, away, 60_000), 59_000);
         assert_eq!(reached(&progress, Sources::Node(SITE), away, 2 * HOUR_MS - 1), 0);
         assert_eq!(reached(&progress, Sources::Node(SITE), away, 2 * HOUR_MS), 2 * HOUR_MS - 1_000);
+    }
+
+    #[test]
+    fn the_backlog_of_a_site_that_has_linked_later_is_awaited_in_a_long_queue() {
+        let mut progress = Progress::default();
+        progress.handle_message(SITE, 24_000, 24_010, None);
+        let waits = Waits {
+            links: &BTreeMap::new(),
+            sites: &BTreeMap::from([(SITE, Link { is_up: true, since_ms: 33_000 })]),
+            unlisted: &|_| None,
+            reads_cluster: true,
+            is_shared: false,
+            away_ms: &|_| 2 * HOUR_MS,
+        };
+        let at = |ms| progress.reached_in_queue_ms(Sources::Node(SITE), ms, 89_000, &waits);
+        assert_eq!([31_000, 34_000, 50_000, 89_000].map(at), [23_000, 23_000, 45_000, 84_000]);
     }
 
     fn reached(progress: &Progress, sources: Sources, link: Link, now_ms: u64) -> u64 {

@@ -47,7 +47,7 @@ use crate::cluster::peers::Peers;
 use crate::config::Config;
 use crate::feature::{Clearing, Configured, Context, Feature, WiredDevices, WiredPlant};
 use crate::http::BoxFuture;
-use crate::leaves::Leaves;
+use crate::leaves::{Leaf, Leaves};
 use crate::mqtt::data_thread::{DataThreadHandle, Unavailable};
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
@@ -336,8 +336,10 @@ fn settings(config: &Config, leaves: &Leaves, registry: &Registry) -> Settings {
 
 fn gathering_sites(leaves: &Leaves) -> Arc<[GatheringSite]> {
     let all = leaves.all();
-    let gathering = all.values().filter(|leaf| leaf.metering.gather_s > 0);
-    gathering
-        .map(|it| GatheringSite { wait_ms: it.metering.gather_ms(), up: it.share.up().to_vec() })
-        .collect()
+    let site = |(id, leaf): (&NodeId, &Arc<Leaf>)| GatheringSite {
+        id: id.0,
+        wait_ms: leaf.metering.gather_ms(),
+        up: leaf.share.up().to_vec(),
+    };
+    all.iter().filter(|(_, leaf)| leaf.metering.gather_s > 0).map(site).collect()
 }

@@ -69,12 +69,14 @@ impl Turn<'_, '_> {
             is_shared: is_starting || program.plan.has_one_group(),
             away_ms: &away_ms,
         };
-        let gathering_ms = self.rule.gathering.wait_ms(&program.plan, &settings.gathering);
-        let lag_ms = shared.map_or(0, |shared| shared.lag_ms) + gathering_ms;
+        self.rule.gathering.update(&program.plan, &settings.gathering);
+        let lag_ms = shared.map_or(0, |shared| shared.lag_ms);
         while !self.is_over() {
-            let progress = &self.rule.progress;
+            let (progress, gathering) = (&self.rule.progress, &self.rule.gathering);
             let reached_ms = |sources| {
-                progress.reached_ms(sources, now_ms, &waits).saturating_sub(lag_ms).min(wall_ms)
+                let lag_ms = lag_ms + gathering.wait_ms(sources, program.plan.has_one_group());
+                let reached_ms = progress.reached_in_queue_ms(sources, wall_ms, now_ms, &waits);
+                reached_ms.saturating_sub(lag_ms).min(wall_ms)
             };
             let closed =
                 self.round.judge.window(program, &mut self.rule.state, (wall_ms, &reached_ms));
