@@ -6,7 +6,7 @@ use crate::entry::HAS_FAILED;
 use crate::mirror::{FRAME_REPORTS, Frame};
 use crate::rows::encoded;
 use crate::table::OWN;
-use crate::{FrameError, Health, Id, Kind};
+use crate::{Cause, FrameError, Health, Id, Kind, State, Verdict};
 
 /// Devices of one leaf whose health its hub keeps (`outpost_fleet_refused_total`). Higher: one leaf can use more of the
 /// hub's `fleet.watched_max`.
@@ -24,6 +24,7 @@ impl Health {
     pub fn poll_frame_for_hub(&mut self, hub: &str, share: LeafShare<'_>) -> Option<Vec<u8>> {
         loop {
             let mut frame = self.next_frame(hub)?;
+            self.mark_disabled(&mut frame);
             self.rename_for_hub(&mut frame, share);
             if share.confine(&mut frame).is_some() {
                 return Some(encoded(&frame));
@@ -56,6 +57,18 @@ impl Health {
     /// The start of the names that the default share gives to this node.
     fn own_prefix(&self) -> String {
         format!("{}:", self.at(OWN).name.replace('.', "_"))
+    }
+
+    /// A hub does not know a device that was disabled at its leaf, and nothing else about such a device changes any more.
+    fn mark_disabled(&self, frame: &mut Frame) {
+        let Frame::Reports { reports, .. } = frame else { return };
+        for report in reports.iter_mut().filter(|report| report.kind == Kind::Device) {
+            if let Some(id) = self.find(&report.name).filter(|id| self.at(*id).profile.is_disabled)
+            {
+                report.verdict = Verdict::new(State::Paused, Cause::Disabled);
+                report.text = self.view(id).text_of(report.verdict);
+            }
+        }
     }
 
     fn rename_for_hub(&self, frame: &mut Frame, share: LeafShare<'_>) {

@@ -60,6 +60,21 @@ fn the_hub_shows_the_devices_of_the_share_and_a_dead_site_as_one_event() {
 }
 
 #[test]
+fn the_hub_shows_a_device_as_disabled_while_it_is_so_at_its_leaf() {
+    let (mut hub, mut leaf) = linked();
+    leaf.connect("mill-1");
+    for (is_disabled, verdict) in [(false, "ok"), (true, "paused disabled"), (false, "ok")] {
+        leaf.set_profile(
+            "mill-1",
+            Profile { has_credential: true, is_disabled, ..Profile::default() },
+        );
+        exchange(&mut hub, &mut leaf, Some(SHARE), SHARE);
+        assert_eq!(hub.verdict("mill-1"), verdict);
+    }
+    assert_eq!(hub.events(), NONE);
+}
+
+#[test]
 fn a_leaf_neither_reports_for_foreign_devices_nor_learns_of_them() {
     let (mut hub, mut leaf) = linked();
     hub.connect("crane");
