@@ -110,6 +110,8 @@ async fn the_alarms_of_a_site_are_routed_acknowledged_and_kept_in_the_cloud() {
     until("each member lists both leaks", async || ended().await.lines().count() == 2).await;
     let leaks: Vec<Value> = ended().await.lines().map(|line| line.parse().unwrap()).collect();
     assert_eq!(summary(&leaks), "dry -, dry acknowledged");
+    let at_site = run(fleet.hub.http(), "fleet alarms --ended --site north --json").await;
+    assert_eq!(at_site.stdout.lines().count(), 2, "{at_site:?}");
     assert!(leaks[1]["ended_ms"].as_u64() <= leaks[0]["began_ms"].as_u64());
     assert_eq!([&leaks[0]["name"], &leaks[0]["severity"]], ["north:cellar", "critical"]);
 }

@@ -23,7 +23,7 @@ use crate::cluster::queries::{ANSWER_BYTES_MAX, PEER_QUERIES_MAX, Responder};
 pub(crate) const SUBJECT: &str = "request";
 
 /// The routes that a leaf serves for its hub. None of them changes keys, people or rules, or publishes.
-const SERVED: [(&str, &str); 44] = [
+const SERVED: [(&str, &str); 46] = [
     ("GET", "/healthz"),
     ("GET", "/api/v1/problems"),
     ("GET", "/api/v1/stats"),
@@ -47,6 +47,8 @@ const SERVED: [(&str, &str); 44] = [
     ("GET", "/api/v1/things"),
     ("GET", "/api/v1/things/{name}"),
     ("GET", "/api/v1/thing"),
+    ("GET", "/api/v1/alarms"),
+    ("GET", "/api/v1/alarms/ended"),
     ("GET", "/api/v1/why"),
     ("GET", "/api/v1/shadow/why"),
     ("GET", "/api/v1/shadow/history"),

@@ -93,8 +93,10 @@ impl Supervisor {
     /// The newest comes first. Also returns the members without an answer.
     pub(super) async fn ends_of_members(
         &self,
-        query: EndedAlarmsQuery,
+        mut query: EndedAlarmsQuery,
     ) -> Result<(Vec<End>, Vec<String>), ApiError> {
+        // A row has the title of its time. A title that several devices have stays, and finds the rows of all.
+        _ = self.replace_titles(query.name.as_mut_slice());
         let limit = query.limit.unwrap_or(USUAL_LIMIT);
         let question = json!(Question::Ended(query.clone()));
         let (linked, mut missing) = self.other_members();
