@@ -93,9 +93,9 @@ pub(crate) struct Report {
     #[n(2)]
     protocol: Option<Protocol>,
     #[n(3)]
-    verdict: Verdict,
+    pub verdict: Verdict,
     #[n(4)]
-    text: String,
+    pub text: String,
     #[n(5)]
     pub parent: Option<(String, Kind)>,
     /// The ages of the verdict, the last message and the last contact, in milliseconds.
