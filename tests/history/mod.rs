@@ -110,11 +110,13 @@ async fn only_chosen_topics_are_recorded_and_only_operators_read_them() {
 
     let viewer = Caller::basic(node.http(), "viewer", PASSWORD);
     assert_eq!(viewer.status("GET", "/api/v1/history").await, 200);
-    for route in ["messages", "csv", "series", "fields", "overview", "last"] {
+    let of_messages = ["messages", "csv", "last"].map(|route| (route, 403));
+    let of_numbers = ["series", "fields", "overview"].map(|route| (route, 200));
+    for (route, of_viewer) in of_messages.into_iter().chain(of_numbers) {
         let path = format!("/api/v1/history/{route}?device=pump");
         assert_eq!(
             [operator.status("GET", &path).await, viewer.status("GET", &path).await],
-            [200, 403],
+            [200, of_viewer],
             "{route}"
         );
     }

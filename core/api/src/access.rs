@@ -263,7 +263,7 @@ answers! {
     pub struct AccessChanged {
         /// The name of the person, or the id of the rule.
         pub changed: String,
-        /// Roles that no access rule names.
+        /// Roles that no access rule names, or that look like a typing error.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub warnings: Vec<String>,
     }

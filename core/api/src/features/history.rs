@@ -24,19 +24,21 @@ routes! {
         errors: [404],
     }
     /// Plot the numbers in the recorded messages.
-    PlotHistory = GET "/api/v1/history/series" for Operator {
+    /// A viewer names a device, and no topic.
+    PlotHistory = GET "/api/v1/history/series" for Viewer {
         query: PlotQuery,
         answer: HistoryPlot,
         errors: [404],
     }
     /// List the fields that can be plotted.
-    ListHistoryFields = GET "/api/v1/history/fields" for Operator {
+    /// A viewer names a device, and no topic.
+    ListHistoryFields = GET "/api/v1/history/fields" for Viewer {
         query: HistoryFieldsQuery,
         answer: HistoryFields,
         errors: [404],
     }
     /// Plot one series for each of several devices.
-    PlotDevices = GET "/api/v1/history/overview" for Operator {
+    PlotDevices = GET "/api/v1/history/overview" for Viewer {
         query: HistoryOverviewQuery,
         answer: HistoryOverview,
         errors: [404],

@@ -3,7 +3,7 @@
 use std::io;
 
 use actix_web::http::header::CONTENT_DISPOSITION;
-use actix_web::web::{self, Bytes, Data, ServiceConfig};
+use actix_web::web::{self, Bytes, Data, ReqData, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::{StreamExt as _, stream};
 use outpost_api::PAGE_DEFAULT;
@@ -16,8 +16,10 @@ use outpost_history::{
     Csv, Cursor, HISTORY_FIELDS_MAX, HISTORY_PAGE_MAX, Query, Question, Selection, parse_time_ms,
     series_for, utc,
 };
+use outpost_security::api::ApiRole;
 
 use super::Shared;
+use crate::http::Caller;
 use crate::http::error::{ApiError, method_not_allowed};
 use crate::http::typed::answer;
 
@@ -70,12 +72,15 @@ async fn status(history: Data<Shared>) -> HttpResponse {
 }
 
 /// One handler for all queries, because each handler adds much code to the program.
-async fn read(history: Data<Shared>, request: HttpRequest) -> Reply {
+async fn read(history: Data<Shared>, request: HttpRequest, caller: ReqData<Caller>) -> Reply {
     let asked = Asked::new(history, request.query_string())?;
     let pattern = request.match_pattern().unwrap_or_default();
     let route = pattern.rsplit('/').next().unwrap_or_default();
     if route != "overview" {
         asked.one("device")?;
+    }
+    if caller.role() == Some(ApiRole::Viewer) {
+        check_viewer(&asked.selection)?;
     }
     let parts = asked.ask(asked.question(route)?).await?;
     Ok(match route {
@@ -86,6 +91,17 @@ async fn read(history: Data<Shared>, request: HttpRequest) -> Reply {
         "last" => answer::<ListLastValues>(&parts.last_values()),
         _ => answer::<ListRecorded>(&parts.messages()),
     })
+}
+
+/// A viewer gets the readings of devices. A topic could select commands too, whose numbers may be secret.
+fn check_viewer(selection: &Selection) -> Result<(), ApiError> {
+    if selection.topic.is_some() {
+        return Err(ApiError::new(403, "a topic needs the role operator; a viewer names a device"));
+    }
+    if selection.devices.is_empty() {
+        return Err(ApiError::bad_request("a viewer names a device, as in device=pump-07"));
+    }
+    Ok(())
 }
 
 /// Each page is read when the client has taken the one before.
