@@ -104,10 +104,7 @@ impl Config {
 
     /// Warnings about roles that grant nothing, because no access rule and no `[[security.role]]` names them.
     pub fn role_warnings<'a>(&self, roles: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-        let security = &self.security;
-        let of_rules = security.acl.iter().filter_map(|rule| rule.who.strip_prefix("role:"));
-        let declared = security.role.iter().map(|role| role.name.as_str());
-        let known: BTreeSet<&str> = of_rules.chain(declared).chain([DEFAULT_ROLE]).collect();
+        let known = self.granting_roles();
         let unknown: BTreeSet<&str> =
             roles.into_iter().filter(|role| !known.contains(role)).collect();
         let warning = |role: &&str| {
@@ -122,6 +119,22 @@ impl Config {
             warnings.push(format!("{} more roles grant nothing", unknown.len() - ROLES_SHOWN));
         }
         warnings
+    }
+
+    /// A warning about the subject of a new access rule, if that is a role which looks like a typing error.
+    pub fn subject_warning(&self, who: &str) -> Option<String> {
+        let role = who.strip_prefix("role:")?;
+        let mut known = self.granting_roles();
+        known.extend(self.security.user.iter().flat_map(|user| &user.roles).map(String::as_str));
+        let close = closest(role, known.iter().copied()).filter(|_| !known.contains(role))?;
+        Some(format!("no person and no other rule has the role {role:?}; did you mean {close:?}?"))
+    }
+
+    fn granting_roles(&self) -> BTreeSet<&str> {
+        let security = &self.security;
+        let of_rules = security.acl.iter().filter_map(|rule| rule.who.strip_prefix("role:"));
+        let declared = security.role.iter().map(|role| role.name.as_str());
+        of_rules.chain(declared).chain([DEFAULT_ROLE]).collect()
     }
 
     /// [`Config::role_warnings`] for all devices of a file.

@@ -204,9 +204,10 @@ async fn add_rule(
         ));
     }
     let detail = described(&rule);
+    let warning = stored::over(&guard.config(), registry).subject_warning(&rule.who);
     let row = stored::Rule::new(&guard.config(), registry, rule, guard.node.clock.now_ms());
     in_force(gate, registry.replace(vec![stored::row(stored::rule_key(&id), &row)]).await).await?;
-    Ok(changed(id, Vec::new(), detail))
+    Ok(changed(id, Vec::from_iter(warning), detail))
 }
 
 async fn remove_rule(
