@@ -1,19 +1,15 @@
 // The parts around every view: navigation, the cluster's condition, notices.
 
-import { get } from "./lib/api.js";
 import { dialog, isDialogOpen } from "./lib/dialog.js";
 import { h } from "./lib/dom.js";
-import { counted, number, sum, time } from "./lib/format.js";
+import { number, time } from "./lib/format.js";
 import { button } from "./lib/forms.js";
 import { address } from "./lib/route.js";
 import { state, update } from "./lib/state.js";
-import { badge, banner, empty, link, links, muted } from "./lib/widgets.js";
+import { banner, empty, link, links, muted } from "./lib/widgets.js";
+import { absentSites, condition } from "./overview.js";
 import { SECTIONS, sectionOf } from "./sections.js";
 import { signOut } from "./session.js";
-
-const COUNT_EVERY_MS = 10_000;
-
-let countDueMs = 0;
 
 export function frame(page) {
   const problem = state.isLive ? page.error : outage();
@@ -31,20 +27,12 @@ export function frame(page) {
   return h("div.frame", {}, sidebar(page), main, dialog());
 }
 
-/** Keeps the number beside Devices up to date. */
-export async function countFailingIfDue() {
-  if (!state.isLive || state.isPaused || document.hidden || performance.now() < countDueMs) return;
-  countDueMs = performance.now() + COUNT_EVERY_MS;
-  const counts = (await get("things", { limit: 1 }).catch(() => null))?.counts;
-  if (counts) update({ failing: counts.down + counts.degraded });
-}
-
 function sidebar(page) {
   const { cluster, isPaused, failing, session } = state;
-  const isSick = (node) => node.state !== "up" || alarmsOf(node) > 0;
+  const isSick = (node) => node.state !== "up" || node.figures?.listed.length > 0;
   const counts = {
     devices: count(failing, "bad"),
-    nodes: count(cluster?.nodes.filter(isSick).length, "warn"),
+    nodes: count(cluster?.nodes.filter(isSick).length + absentSites(), "warn"),
   };
   const entry = (section) => {
     const { path, title, views } = section;
@@ -61,7 +49,7 @@ function sidebar(page) {
     h(
       "div.live",
       {},
-      h("p.condition", { role: "status" }, cluster && condition(cluster.nodes)),
+      h("p.condition", { role: "status" }, cluster && condition()),
       button(isPaused ? "Go live" : "Freeze page", () => update({ isPaused: !isPaused })),
     ),
     h(
@@ -94,22 +82,6 @@ function heading(page) {
     own.actions && h("div.row.actions", {}, own.actions),
     own.tabs,
   );
-}
-
-function alarmsOf({ figures }) {
-  return figures?.listed.length ?? 0;
-}
-
-function condition(nodes) {
-  const lost = nodes.filter((node) => node.state !== "up");
-  const alarms = sum(nodes.map(alarmsOf));
-  const sick = nodes.find((node) => node.figures && node.figures.status !== "ok");
-  if (!state.isLive) return badge("No live data", "bad");
-  if (state.isPaused) return badge("Frozen", "warn");
-  if (lost.length > 0) return badge(`${counted(lost.length, "node")} cut off`, "bad");
-  if (alarms > 0) return badge(counted(alarms, "alarm"), "warn");
-  if (sick) return badge(sick.figures.status, "bad");
-  return badge(`${counted(nodes.length, "node")} up`, "good");
 }
 
 function outage() {

@@ -1,11 +1,13 @@
 // Starts the console: the session, then the stream and the view.
 
-import { countFailingIfDue, frame } from "./frame.js";
+import { frame } from "./frame.js";
 import { showDialog } from "./lib/dialog.js";
 import { patch } from "./lib/dom.js";
+import { ignoreRepeatedPresses } from "./lib/presses.js";
 import { currentRoute } from "./lib/route.js";
 import { on, state } from "./lib/state.js";
 import { broadcast, startStream } from "./lib/stream.js";
+import { loadOverviewIfDue } from "./overview.js";
 import { openPage, page, refreshPage, reloadPageIfDue } from "./page.js";
 import { resumeSession, signInPage } from "./session.js";
 
@@ -31,9 +33,10 @@ if (state.session) {
   openPage();
   on("reload", refreshPage);
   on("change", reloadPageIfDue);
-  on("change", countFailingIfDue);
+  on("change", loadOverviewIfDue);
   on("unauthorized", () => broadcast("signedOut"));
 }
+ignoreRepeatedPresses();
 on("change", draw);
 addEventListener("hashchange", navigate);
 addEventListener("visibilitychange", draw);

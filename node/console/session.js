@@ -2,6 +2,7 @@
 
 import { get, post, put, remove } from "./lib/api.js";
 import { h } from "./lib/dom.js";
+import { forgetDrafts } from "./lib/drafts.js";
 import { form, input } from "./lib/forms.js";
 import { address, currentRoute } from "./lib/route.js";
 import { state, update } from "./lib/state.js";
@@ -32,6 +33,7 @@ export async function resumeSession() {
 
 export async function signOut() {
   await remove("session");
+  forgetDrafts();
   broadcast("signedOut");
 }
 

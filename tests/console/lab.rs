@@ -24,10 +24,15 @@ async fn the_map_shows_the_cut_and_the_lanes_show_the_lost_value() {
     assert_accessible(&browser);
     lab.logs("Ctrl-C stops both nodes").await;
     browser.press("Go live").await;
-    // Other tests may fill the CPU. The badge then counts those alarms instead, and there must be no other one.
-    let healed = "['2 nodes up', ...['', 's'].map(end => `${document.body.innerText.split('short_of_cpu').length - 1} alarm${end}`)]";
+    // Other tests may fill the CPU. The badge then counts those problems or their alarms instead, and there must be no other one.
     browser
-        .until(&format!("{healed}.includes(document.querySelector('.condition').innerText.trim())"))
+        .until(
+            "document.querySelector('.condition').innerText.trim() == '2 nodes up'
+             || (/problem|alarm/.test(document.querySelector('.condition').innerText)
+                 && document.body.innerText.includes('short_of_cpu')
+                 && [...document.querySelectorAll('[aria-label=problems] tr:has(.warn, .bad)')]
+                     .every(row => row.innerText.includes('short_of_cpu')))",
+        )
         .await;
 
     visit(&browser, "shadows").await;

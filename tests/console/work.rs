@@ -51,6 +51,8 @@ async fn an_administrator_adds_a_person_a_key_and_a_rule_and_changes_a_password(
     let ann = Client::connect(node.mqtt(), Options::v5("a").login("ann", "second one")).await;
     ann.publish("plant/7", "1", 1).await;
     assert!(ann.try_publish("office/7", "1", 1).await.is_err());
+    browser.type_into("Subject", &format!("role:devise{TAB}{TAB}dev/#{ENTER}")).await;
+    browser.shows(".notice", "did you mean \"device\"?").await;
     node.stop().await;
 }
 

@@ -123,6 +123,22 @@ impl Browser {
         );
     }
 
+    /// Clicks a button with the mouse. A `count` of 2 is the second click of a double click.
+    pub fn click(&self, text: &str, count: u32) {
+        let place = self.run(&format!(
+            "const button = {}; button.scrollIntoView({{ block: 'center' }});
+             const {{ x, y }} = button.getBoundingClientRect(); return [x + 5, y + 5]",
+            element("button", text)
+        ));
+        for kind in ["mousePressed", "mouseReleased"] {
+            let params = json!({ "type": kind, "x": place[0], "y": place[1], "button": "left", "clickCount": count });
+            self.send(
+                "/goog/cdp/execute",
+                &json!({ "cmd": "Input.dispatchMouseEvent", "params": params }),
+            );
+        }
+    }
+
     pub fn confirm(&self) {
         self.send("/alert/accept", &json!({}));
     }

@@ -1,7 +1,8 @@
 // The one dialog of the page. The browser keeps the focus inside it, and returns it at the end.
 
 import { h } from "./dom.js";
-import { button, form } from "./forms.js";
+import { setDraft } from "./drafts.js";
+import { button, draftForm } from "./forms.js";
 import { state, update } from "./state.js";
 import { banner, code } from "./widgets.js";
 
@@ -14,19 +15,26 @@ export function openDialog(title, content) {
   return opened;
 }
 
-/** A dialog with one form. The dialog closes when the action has succeeded. */
+/** A dialog with one form. The dialog closes when the action has succeeded. After Back or a reload, it opens with what was typed. */
 export function ask(title, verb, action, ...fields) {
   const submit = async (values) => {
     const text = await action(values);
     if (opened === own) closeDialog();
     return text;
   };
-  const own = openDialog(title, () => form(verb, submit, ...fields));
+  const own = openDialog(title, () => draftForm(title, verb, submit, ...fields));
 }
 
 export function closeDialog() {
   opened = null;
   document.querySelector("dialog")?.close();
+}
+
+/** The person has closed the dialog, and so wants none of its values. */
+function cancel() {
+  const title = opened?.title;
+  closeDialog();
+  if (title) setDraft(title, null);
 }
 
 /** With an argument: whether that result of `openDialog` is still the open dialog. */
@@ -38,7 +46,7 @@ export function dialog() {
   // The event also follows `closeDialog`, and another dialog may be open by then.
   const onclose = ({ target }) => {
     if (!opened || target.open) return;
-    opened = null;
+    cancel();
     update({ notice: null });
   };
   const { notice } = state;
@@ -50,7 +58,7 @@ export function dialog() {
       h("h2", { id: "dialog-title" }, opened.title),
       h("div.stack", {}, opened.content()),
       h("div", { role: "alert" }, notice && banner(notice.tone, notice.text)),
-      button("Close", closeDialog, { class: "close" }),
+      button("Close", cancel, { class: "close" }),
     );
   return h("dialog", { onclose, "aria-labelledby": opened && "dialog-title" }, content);
 }

@@ -15,6 +15,18 @@ class Description {
     Object.assign(this, { tag, key, style, children });
     this.attributes = { ...rest, class: names || null };
   }
+
+  /** A copy with further attributes, or with other children. */
+  with(attributes, children = this.children) {
+    const { tag, key, style } = this;
+    return new Description(tag, { ...this.attributes, key, style, ...attributes }, children);
+  }
+}
+
+/** A copy of a tree, in which `change` has replaced each element. */
+export function mapElements(children, change) {
+  const copy = (one) => change(one.with({}, mapElements(one.children, change)));
+  return children.flat(Infinity).map((one) => (one instanceof Description ? copy(one) : one));
 }
 
 /** An element such as `h("p.muted", {}, "text")`. A changed `key` attribute replaces it. */

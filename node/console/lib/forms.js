@@ -1,7 +1,10 @@
 // Forms and buttons. An action may return a text, which becomes the page's notice.
 
 import { h } from "./dom.js";
-import { signal, update } from "./state.js";
+import { KEEP_DRAFT, draftOf, filledIn, setDraft, typedIn } from "./drafts.js";
+import { signal, state, update } from "./state.js";
+
+const GOOD_NOTICE_MS = 10_000;
 
 const busy = new WeakSet();
 
@@ -12,6 +15,35 @@ export function form(verb, action, ...fields) {
     run(event.target, () => action(Object.fromEntries(new FormData(event.target))));
   };
   return h("form", { onsubmit }, fields, h("button.primary", {}, verb));
+}
+
+/**
+ * A form whose typed values stay with their subject, such as one rule, until the action has succeeded. The form of
+ * another subject never gets them.
+ */
+export function draftForm(subject, verb, action, ...fields) {
+  const submit = async (values) => {
+    const sent = JSON.stringify(draftOf(subject));
+    const text = await action(values);
+    // What was typed during the request is a new draft.
+    if (text !== KEEP_DRAFT && JSON.stringify(draftOf(subject)) === sent) setDraft(subject, null);
+    return text;
+  };
+  const oninput = ({ currentTarget }) => setDraft(subject, typedIn(currentTarget));
+  return form(verb, submit, filledIn(fields, draftOf(subject) ?? {})).with({
+    key: subject,
+    oninput,
+  });
+}
+
+/** Fields in which Enter runs this action, and not that of their form. */
+export function fieldsOf(action, ...fields) {
+  const onkeydown = (event) => {
+    if (event.key !== "Enter" || event.isComposing) return;
+    event.preventDefault();
+    run(event.currentTarget, () => action(Object.fromEntries(new FormData(event.target.form))));
+  };
+  return h("div.fields", { onkeydown }, fields);
 }
 
 export function input(label, name, attributes = {}) {
@@ -63,12 +95,25 @@ export function dangerButton(text, question, action) {
   return h("button.bad", { type: "button", onclick }, text);
 }
 
+/** The text of a notice, with the warnings of the node's answer. */
+export function withWarnings(text, { warnings = [] }) {
+  return [text, ...warnings].join(" ");
+}
+
+/** A long text, such as a warning, needs more time to be read. An error stays until it is closed. */
+function noticeMs(text) {
+  return GOOD_NOTICE_MS + 100 * text.length;
+}
+
 export async function run(control, action) {
   if (busy.has(control)) return;
   busy.add(control);
   try {
     const text = await action();
-    update({ notice: typeof text === "string" ? { text, tone: "good" } : null });
+    const notice = typeof text === "string" ? { text, tone: "good" } : null;
+    update({ notice });
+    if (notice)
+      setTimeout(() => state.notice === notice && update({ notice: null }), noticeMs(text));
     signal("reload");
   } catch (error) {
     update({ notice: { text: error.message, tone: "bad" } });

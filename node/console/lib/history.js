@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { ask } from "./dialog.js";
 import { button, input } from "./forms.js";
 import { go, query } from "./route.js";
-import { now } from "./state.js";
+import { hasRole, now } from "./state.js";
 import { link, links } from "./widgets.js";
 
 const RANGES = { "": "Auto", "1h": "1 h", "6h": "6 h", "24h": "24 h", "7d": "7 d", "1y": "1 y" };
@@ -77,8 +77,12 @@ function askDates(sinceMs, untilMs, show) {
   ask("Range of dates", "Show", submit, fields);
 }
 
+/** The file has the messages themselves, which a viewer does not get. */
 export function csvButton(text, params) {
-  return button(text, () => download(`api/v1/history/csv${query(params)}`, "history.csv"));
+  return (
+    hasRole("operator") &&
+    button(text, () => download(`api/v1/history/csv${query(params)}`, "history.csv"))
+  );
 }
 
 export function download(href, name) {

@@ -18,6 +18,14 @@ export function go(view, params) {
   location.hash = address(view, params);
 }
 
+/** Like `go`, and waits for the change of the view, which clears the notice. */
+export async function arriveAt(view, params) {
+  if (location.hash === address(view, params)) return;
+  const changed = new Promise((resolve) => addEventListener("hashchange", resolve, { once: true }));
+  go(view, params);
+  await changed;
+}
+
 export function currentRoute() {
   const [, path, search] = location.hash.match(/^#?([^?]*)(.*)$/);
   return { view: viewAt(path), params: Object.fromEntries(new URLSearchParams(search)) };

@@ -16,6 +16,12 @@ export const state = {
   notice: null,
   /** The number of devices that are down or degraded. */
   failing: 0,
+  /** The number of open alarms. Like the next two, it is null while it is unknown. */
+  alarms: null,
+  /** The first page of `/api/v1/sites`. */
+  sites: null,
+  /** The list of `/api/v1/problems`. */
+  problems: null,
 };
 
 const signals = new EventTarget();

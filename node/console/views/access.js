@@ -1,30 +1,37 @@
 // Access: rules and roles, and a check of one client's rights.
 
-import { get, post, remove } from "../lib/api.js";
-import { dangerButton, form, input, select } from "../lib/forms.js";
+import { get, optional, post, remove } from "../lib/api.js";
+import { KEEP_DRAFT } from "../lib/drafts.js";
+import { dangerButton, draftForm, form, input, select, withWarnings } from "../lib/forms.js";
 import { go } from "../lib/route.js";
 import { hasRole } from "../lib/state.js";
+import { askWhy } from "../lib/why.js";
 import * as ui from "../lib/widgets.js";
+import { hasSites } from "../overview.js";
 
 export const RELOAD_S = 10;
 
 const EFFECTS = { allow: "allow", deny: "deny" };
 const ACCESSES = { readwrite: "read and write", read: "read", write: "write" };
 
-export async function load({ name, topic }) {
-  const [why, access] = await Promise.all([
-    name && topic && get("why", { name, topic }),
+export async function load({ name, topic, site }) {
+  const ask = async () => {
+    const place = site || (await get("thing", { name }).catch(optional))?.node;
+    return askWhy(place, { name, topic });
+  };
+  const [asked, access] = await Promise.all([
+    name && topic && ask(),
     hasRole("admin") && get("access"),
   ]);
-  return { why, access };
+  return { asked, access };
 }
 
-export function render({ why, access }, params) {
-  if (!access) return [check(why, params), ui.card("Rules and roles", ui.needsRole("admin"))];
+export function render({ asked, access }, params) {
+  if (!access) return [check(asked, params), ui.card("Rules and roles", ui.needsRole("admin"))];
   return [
     access.open && ui.banner("warn", "There are no access rules: each client may use any topic."),
     rules(access),
-    check(why, params),
+    check(asked, params),
     roles(access),
   ];
 }
@@ -33,18 +40,22 @@ function listed(names) {
   return names.join(", ") || null;
 }
 
-function check(why, { name, topic }) {
+function check(asked, { name, topic, site }) {
+  const { why, node, note } = asked || {};
   const question = form(
     "Check",
     (values) => go("access", values),
     input("Client id", "name", { value: name, required: true }),
     input("Topic", "topic", { value: topic, required: true }),
+    hasSites() && input("Site", "site", { value: site, placeholder: "that of the device" }),
   );
   const { login, publish, subscribe, receive } = why?.client ?? {};
   const judged = login && `${login.user ?? "anonymous"} at ${login.node}`;
   const answer =
     why && ui.facts({ Login: judged, Publish: publish, Subscribe: subscribe, Receive: receive });
-  return ui.card("May a client use a topic?", question, answer);
+  const ofMember =
+    why && hasSites() && ui.hint(`This is the answer of ${node}. A site judges its own clients.`);
+  return ui.card("May a client use a topic?", question, note ?? ofMember, answer);
 }
 
 function roles({ roles }) {
@@ -83,10 +94,11 @@ function ruleForm() {
     const body = JSON.stringify({ ...rule, priority: Number(rule.priority) });
     const question =
       "This is the first rule. Every topic that no rule allows will be refused. Add it?";
-    const isDone = await confirmed(question, (force) => post("access/rules", { force }, body));
-    return isDone && `The rule for ${rule.filter} is in force.`;
+    const answer = await confirmed(question, (force) => post("access/rules", { force }, body));
+    return answer ? withWarnings(`The rule for ${rule.filter} is in force.`, answer) : KEEP_DRAFT;
   };
-  return form(
+  return draftForm(
+    "access rule",
     "Add rule",
     add,
     select("Effect", "effect", EFFECTS),

@@ -35,14 +35,15 @@ export async function load() {
 }
 
 export function render(data) {
-  const { alarms, more, ended, notifications } = data;
+  const { alarms, open: count, ended, notifications } = data;
   const urgency = ({ severity }) => SEVERITIES.indexOf(severity);
   const open = alarms.filter((alarm) => alarm.open).sort((a, b) => urgency(a) - urgency(b));
   return [
     ui.card(
-      `Open alarms: ${number(open.length)}`,
+      `Open alarms: ${number(count)}`,
       list(open, "All devices are without an alarm."),
-      more && open.length === alarms.length && ui.hint("The list of devices has further alarms."),
+      count > open.length &&
+        ui.hint(`These are the ${open.length} most severe ones. The list of devices has all.`),
     ),
     notifications && notificationCard(data),
     ui.card(

@@ -6,6 +6,7 @@ import { form, input, select } from "../lib/forms.js";
 import { go } from "../lib/route.js";
 import { state } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
+import { hasSites } from "../overview.js";
 import { clientDetails } from "./client.js";
 
 export const RELOAD_S = 2;
@@ -28,7 +29,14 @@ export function render(data, params) {
   if (params.id) return clientDetails(data, params);
   const { clients, total, unanswered } = data;
   const title = `${number(clients.length)} of ${counted(total, "client")}`;
-  return [ui.unanswered(unanswered), ui.card(title, search(params), clientTable(clients))];
+  const ofSites =
+    hasSites() &&
+    ui.hint(
+      "The clients of sites are not listed. ",
+      ui.code("outpost client ls --site NAME"),
+      " lists them.",
+    );
+  return [ui.unanswered(unanswered), ui.card(title, search(params), ofSites, clientTable(clients))];
 }
 
 function search(params) {
@@ -37,7 +45,7 @@ function search(params) {
     "Show",
     (values) => go("clients", values),
     input("Client id begins with", "prefix", { value: params.prefix }),
-    select("Node", "node", { "": "All nodes", ...nodes }, params.node ?? ""),
+    select("Node", "node", { "": "All members", ...nodes }, params.node ?? ""),
     select("Order", "sort", ORDERS, params.sort),
     select("Rows", "top", { 50: "50", 500: "500" }, params.top),
   );

@@ -4,7 +4,8 @@ import { chart } from "../drawings/chart.js";
 import { map } from "../drawings/map.js";
 import { bytes, duration, moment, number, rate, seconds, sum } from "../lib/format.js";
 import { state } from "../lib/state.js";
-import { badge, card, columns, hint, numeric, stack, table, tiles } from "../lib/widgets.js";
+import { badge, card, columns, empty, hint, numeric, stack, table, tiles } from "../lib/widgets.js";
+import { attention, hasSites } from "../overview.js";
 
 const RATES = [
   { label: "received", column: 1, tone: "accent" },
@@ -16,11 +17,12 @@ const CONNECTIONS = [{ label: "connected", column: 4, tone: "good" }];
 export function render() {
   const { cluster } = state;
   return [
+    attention(),
     totals(cluster.nodes.filter((node) => node.state === "up" || node.from_lab)),
     columns("wide-left", card("Map", map(cluster), hint(caption(cluster))), charts(cluster)),
     card("Nodes", nodeTable(cluster.nodes)),
     card("Room", room(cluster.nodes), hint("Times are at the rate of the last ten minutes.")),
-    columns("even", card("Alarms", alarms(cluster)), card("Links", linkChanges(cluster))),
+    columns("even", card("Problems", problems(cluster)), card("Links", linkChanges(cluster))),
   ];
 }
 
@@ -38,6 +40,7 @@ function totals(nodes) {
 }
 
 function caption({ node, nodes }) {
+  if (hasSites()) return "The map has the members. The page Sites has their sites.";
   if (nodes.length === 1) return "This node has no peers.";
   if (nodes.some((peer) => peer.from_lab)) {
     return "Both sides keep serving their devices. The lab carries the far side’s figures around the cut.";
@@ -107,13 +110,15 @@ function path(node) {
     : `${node.transport}, ${duration(node.rtt_ms)}`;
 }
 
-function alarms({ nodes }) {
-  const of = ({ name, figures }) => (figures?.listed ?? []).map((alarm) => ({ ...alarm, name }));
-  return table("alarms", nodes.flatMap(of), {
-    Since: (alarm) => moment(alarm.since_wall_ms),
-    Node: (alarm) => alarm.name,
-    Cause: (alarm) => `${alarm.part}: ${alarm.cause}`,
-    Remedy: (alarm) => alarm.remedy,
+/** The list of `outpost status`. */
+function problems({ node }) {
+  if (!state.problems) return empty("The node has not sent its problems yet.");
+  return table("problems", state.problems, {
+    Level: ({ level }) => badge(level, { error: "bad", warning: "warn" }[level] ?? ""),
+    Since: (one) => moment(one.since_wall_ms),
+    Node: (one) => one.member ?? node,
+    Cause: (one) => `${one.part}: ${one.cause}`,
+    Remedy: (one) => one.remedy,
   });
 }
 

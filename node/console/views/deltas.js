@@ -100,11 +100,16 @@ function progress(sites, params) {
   );
 }
 
-/** @param {Site} site */
+/**
+ * Only the shadows that have the value fill the bar.
+ * @param {Site} site
+ */
 function bar(site) {
   const present = STAGES.filter(({ field }) => site[field] > 0);
   const label = present.map(({ field, title }) => `${title}: ${site[field]}`).join(", ");
-  const parts = present.map((it) => h("span", { class: it.tone, style: { flex: site[it.field] } }));
+  const part = ({ field, tone }) =>
+    h("span", { class: tone === "good" ? tone : "open", style: { flex: site[field] } });
+  const parts = present.map(part);
   return h("div.shares", { role: "img", "aria-label": label, title: label }, parts);
 }
 

@@ -10,6 +10,7 @@ import { download, startOf, withNumbers } from "../lib/history.js";
 import { address, go, query } from "../lib/route.js";
 import { hasRole, now, update } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
+import { attention } from "../overview.js";
 import { addDevice } from "./device/add.js";
 import { label, pause, resume } from "./device/changes.js";
 import { PROTOCOLS, mainSwitch, thingOf } from "./device/outputs.js";
@@ -68,11 +69,11 @@ export function heading({ total, nodes, node }, params) {
 
 export function render(fleet, params) {
   const notes = fleet.notes.map((note) => ui.banner("warn", note));
-  if (fleet.first) return [notes, welcome(fleet.first)];
+  if (fleet.first) return [attention(), notes, welcome(fleet.first)];
   const mistake = h("div", { role: "alert" }, fleet.mistake && ui.banner("bad", fleet.mistake));
   const list = [toolbar(fleet, params), mistake, bulk(), table(fleet, params)];
   const card = h("section.card.fleet", { "aria-label": "Devices" }, list, footer(fleet, params));
-  return [tiles(fleet, params), card, notes];
+  return [attention(), tiles(fleet, params), card, notes];
 }
 
 /** A mistake in the condition leaves the search field on the page. */
@@ -114,7 +115,7 @@ async function loadSparks(things) {
     .map(({ name }) => name);
   const names = JSON.stringify(devices.toSorted());
   const isFresh = names === sparks.names && performance.now() < sparks.dueMs;
-  if (isFresh || devices.length === 0 || !hasRole("operator")) return;
+  if (isFresh || devices.length === 0) return;
   sparks = { ...sparks, names, dueMs: performance.now() + SPARKS_EVERY_MS };
   let lines = await readSparks(devices, "24h");
   // Each step finds the start of young data more exactly.

@@ -2,7 +2,15 @@
 
 import { get, post, put, remove } from "../lib/api.js";
 import { ask } from "../lib/dialog.js";
-import { button, dangerButton, input, names, primaryButton, select } from "../lib/forms.js";
+import {
+  button,
+  dangerButton,
+  input,
+  names,
+  primaryButton,
+  select,
+  withWarnings,
+} from "../lib/forms.js";
 import { hasRole, state } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
 
@@ -38,7 +46,7 @@ function actions(person) {
   const question = `Remove ${name} from all nodes, with all sessions and the API keys that ${name} has made?`;
   const destroy = async () => {
     const answer = await remove("people", { name });
-    return [`${name} is removed.`, ...(answer.warnings ?? [])].join(" ");
+    return withWarnings(`${name} is removed.`, answer);
   };
   return ui.row(
     source !== "dynsec" && button("Change password", () => changePassword(person)),
@@ -51,7 +59,7 @@ function add() {
   const save = async (values) => {
     const { name, password } = values;
     const answer = await post("people", {}, JSON.stringify({ name, password, ...rights(values) }));
-    return [`${name} is added.`, ...(answer.warnings ?? [])].join(" ");
+    return withWarnings(`${name} is added.`, answer);
   };
   const name = input("Name", "name", { required: true });
   ask(
@@ -68,7 +76,7 @@ function changeRights(person) {
   const { name } = person;
   const save = async (values) => {
     const answer = await put("people", { name }, JSON.stringify(rights(values)));
-    return [`The roles of ${name} are changed.`, ...(answer.warnings ?? [])].join(" ");
+    return withWarnings(`The roles of ${name} are changed.`, answer);
   };
   ask(`Roles of ${name}`, "Save", save, rightFields(person));
 }

@@ -2,16 +2,31 @@
 
 import { absent, get, post } from "../lib/api.js";
 import { h } from "../lib/dom.js";
+import { KEEP_DRAFT } from "../lib/drafts.js";
 import { bytes, date, moment, number, seconds } from "../lib/format.js";
-import { button, dangerButton, form, input, select } from "../lib/forms.js";
-import { go } from "../lib/route.js";
+import {
+  button,
+  dangerButton,
+  draftForm,
+  form,
+  input,
+  select,
+  withWarnings,
+} from "../lib/forms.js";
+import { arriveAt, go } from "../lib/route.js";
 import { hasRole } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
 
 export const RELOAD_S = 2;
 
 const DEVICES_SHOWN = 100;
-const STATE_TONES = { running: "accent", completed: "good", paused: "warn", canceling: "warn", stopped: "bad" };
+const STATE_TONES = {
+  running: "accent",
+  completed: "good",
+  paused: "warn",
+  canceling: "warn",
+  stopped: "bad",
+};
 const CLASS_TONES = { succeeded: "good", failed: "bad", active: "accent", skipped: "second" };
 const CLASSES = [...Object.keys(CLASS_TONES), "waiting"];
 
@@ -103,7 +118,7 @@ function undoForm(name, release, releases) {
     "Undo",
     undo,
     select("Return to", "to", { "": "the earlier release", ...choices(others) }),
-  );
+  ).with({ key: name });
 }
 
 function devices({ name, counts }, { devices, next }, { only }) {
@@ -170,14 +185,16 @@ function releaseList(releases) {
 
 function startForm(releases) {
   const whole = { type: "number", min: 0, max: 43_200 };
-  return form(
+  return draftForm(
+    "rollout",
     "Start rollout",
     start,
     select("Release", "release", choices(releases.toReversed())),
     input("Groups", "groups", { placeholder: "all devices" }),
     input("Waves in percent", "waves", {
       placeholder: "0.1,0.5,5,30,100",
-      pattern: "[0-9.]+(, *[0-9.]+)*",
+      pattern: "[0-9]*[.]?[0-9]+(, *[0-9]*[.]?[0-9]+)*",
+      title: "Numbers with commas between them, such as 0.5,10,100",
     }),
     input("Soak time in minutes", "soak", { ...whole, placeholder: "10" }),
     input("Stop after failures", "stop", { ...whole, min: 1, placeholder: "by evidence" }),
@@ -186,7 +203,7 @@ function startForm(releases) {
 
 // The question names the release, because the list changes while the page updates.
 async function start({ release, groups, waves, soak, stop }) {
-  if (!confirm(`Roll ${release} out to ${groups || "all devices"}?`)) return;
+  if (!confirm(`Roll ${release} out to ${groups || "all devices"}?`)) return KEEP_DRAFT;
   const list = (text) => text.split(",").map((item) => item.trim());
   const plan = {
     release,
@@ -195,7 +212,9 @@ async function start({ release, groups, waves, soak, stop }) {
     soak_s: soak ? soak * 60 : null,
     stop_after: stop ? Number(stop) : null,
   };
-  go("rollouts", { name: (await post("rollouts", {}, JSON.stringify(plan))).name });
+  const started = await post("rollouts", {}, JSON.stringify(plan));
+  await arriveAt("rollouts", { name: started.name });
+  return withWarnings(`The rollout ${started.name} has begun.`, { warnings: started.notes });
 }
 
 function choices(releases) {

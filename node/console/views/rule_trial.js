@@ -18,28 +18,22 @@ const MESSAGES_MAX = 100_000;
 const BATCH_CHARS_MAX = 1_000_000;
 const ROWS_MAX = 100;
 
-let source = "24h";
 let outcome;
 
 export function forgetTrial() {
-  source = "24h";
   outcome = undefined;
 }
 
-export function trialFields() {
-  const onchange = ({ target }) => {
-    source = target.value;
-    update();
-  };
+export function trialFields(source = "24h") {
   return [
-    h("div", { onchange }, select("Test against", "source", SOURCES, source)),
+    select("Test against", "source", SOURCES, source),
     source === "pasted" && input("Topic", "topic", { placeholder: "plant/7/data" }),
     source === "pasted" && input("Payload", "payload", { placeholder: '{"t": 21.5}' }),
   ];
 }
 
 /** `name` is undefined for a new rule. */
-export async function trial(name, rule, { topic, payload }) {
+export async function trial(name, rule, { source, topic, payload }) {
   const own = {
     name,
     count: 0,
@@ -59,7 +53,7 @@ export async function trial(name, rule, { topic, payload }) {
   };
   try {
     if (source === "pasted") await test([{ topic, payload, timestamp: now() }]);
-    else await replay(own, filterOf(rule.sql), test);
+    else await replay(own, { topic: filterOf(rule.sql), ...period(source) }, test);
     own.isDone = true;
   } catch (error) {
     if (outcome === own) outcome = undefined;
@@ -103,8 +97,8 @@ function text(content) {
   return ui.payload({ ...content, payload_bytes: 0 });
 }
 
-async function replay(own, topic, test) {
-  const range = { topic, ...period(), limit: 1_000 };
+async function replay(own, selection, test) {
+  const range = { ...selection, limit: 1_000 };
   let batch = [];
   let after;
   let [chars, read] = [0, 0];
@@ -139,7 +133,7 @@ async function replay(own, topic, test) {
     );
 }
 
-function period() {
+function period(source) {
   if (source !== "yesterday") return { since: now() - parseInt(source) * 3_600_000 };
   const midnight = new Date(now());
   const until = midnight.setHours(0, 0, 0, 0);

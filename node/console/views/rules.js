@@ -2,9 +2,19 @@
 
 import { absent, get, post, remove, request } from "../lib/api.js";
 import { h } from "../lib/dom.js";
+import { KEEP_DRAFT, draftOf, setDraft } from "../lib/drafts.js";
 import { exactTime, moment, number } from "../lib/format.js";
-import { button, dangerButton, form, input, select, textarea } from "../lib/forms.js";
-import { go } from "../lib/route.js";
+import {
+  button,
+  dangerButton,
+  draftForm,
+  fieldsOf,
+  input,
+  select,
+  textarea,
+  withWarnings,
+} from "../lib/forms.js";
+import { arriveAt, go } from "../lib/route.js";
 import { hasRole } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
 import { forgetTrial, trial, trialFields, trialResult } from "./rule_trial.js";
@@ -17,14 +27,11 @@ let written = null;
 
 const path = (name, tail = "") => `rules/${encodeURIComponent(name)}${tail}`;
 
-export async function load({ name }, previous) {
+export async function load({ name }) {
   const { rules } = await get("rules");
   const chosen = name && (await get(path(name)).catch(absent));
   if (!chosen) return { rules };
-  // The editor stays on the version that it has opened, so a save cannot overwrite a newer one.
-  const opened = previous?.opened?.name === name ? previous.opened : chosen;
-  const isOld = written?.name === name && opened.version < written.version;
-  const data = { rules, chosen, opened: isOld ? chosen : opened };
+  const data = { rules, chosen };
   if (!hasRole("operator")) return data;
   const [{ trace }, why] = await Promise.all([get(path(name, "/trace")), get(path(name, "/why"))]);
   return { ...data, trace, why };
@@ -35,9 +42,11 @@ export function leave() {
   forgetTrial();
 }
 
-export function render({ rules, chosen, opened, trace, why }) {
+export function render({ rules, chosen, trace, why }) {
   const list = ui.card("Rules", ruleTable(rules, chosen));
   if (!chosen) return [list, ui.card("New rule", editor({ version: 0, rule: NEW_RULE }))];
+  const isOutdated = written?.name === chosen.name && written.version > chosen.version;
+  const opened = isOutdated ? written : chosen;
   return [
     list,
     ui.card(`Rule ${chosen.name}`, problems(chosen), editor(opened), controls(chosen)),
@@ -72,25 +81,47 @@ function editor(opened) {
     actions: list(actions),
   });
   const test = (values) => trial(opened.name, edited(values), values);
-  const save = async ({ name = opened.name, ...values }) => {
+  // A draft keeps the version that it began with, so a save cannot overwrite a newer one.
+  const save = async ({ name = opened.name, base, ...values }) => {
     const body = JSON.stringify(edited(values));
-    const saved = await request("PUT", `api/v1/${path(name)}`, { version: String(version) }, body);
-    written = { name, version: saved.version };
-    if (version === 0) go("rules", { name });
-    return `Version ${saved.version} of ${name} is in force.`;
+    const saved = await request("PUT", `api/v1/${path(name)}`, { version: base }, body);
+    written = { name, version: saved.version, rule: edited(values) };
+    if (version === 0) await arriveAt("rules", { name });
+    const effect = saved.enabled ? "is in force" : "is saved. The rule stays disabled";
+    return withWarnings(`Version ${saved.version} of ${name} ${effect}.`, saved);
   };
+  const subject = `rule ${opened.name ?? ""}`;
   const isAdmin = hasRole("admin");
-  const fields = form(
+  const fields = draftForm(
+    subject,
     !isAdmin ? "Test" : version === 0 ? "Add" : "Save",
-    isAdmin ? save : test,
+    isAdmin ? save : (values) => test(values).then(() => KEEP_DRAFT),
     textarea("SQL", "sql", rule?.sql, { required: true }),
     textarea("Actions, as JSON", "actions", JSON.stringify(rule?.actions ?? []), { rows: 2 }),
     version === 0 && isAdmin && input("Name", "name", { required: true }),
     select("Dialect", "dialect", DIALECTS, rule?.dialect ?? ""),
-    trialFields(),
+    h("input", { type: "hidden", name: "base", value: String(version) }),
+    fieldsOf(test, trialFields(draftOf(subject)?.source)),
     isAdmin && button("Test", test),
   );
-  return h("div.stack", { key: `${opened.name} ${version}` }, fields, trialResult(opened.name));
+  return ui.stack(fields, draftNote(subject, version), trialResult(opened.name));
+}
+
+function draftNote(subject, version) {
+  const draft = draftOf(subject);
+  if (!draft) return null;
+  const discard = button("Discard my changes", () => setDraft(subject, null));
+  if (Number(draft.base) === version)
+    return ui.row(ui.muted("The changes are not saved."), discard);
+  const keep = () => setDraft(subject, { ...draftOf(subject), base: String(version) });
+  return ui.row(
+    ui.banner(
+      "warn",
+      `The changes are for version ${draft.base}, and the rule now has version ${version}.`,
+    ),
+    discard,
+    button(`Keep them for version ${version}`, keep),
+  );
 }
 
 function list(actions) {
@@ -103,7 +134,12 @@ function list(actions) {
 
 function controls({ name, enabled, state, aside }) {
   const act = (tail) => () => post(path(name, tail));
-  const destroy = () => remove(path(name)).then(() => go("rules"));
+  const destroy = async () => {
+    await remove(path(name));
+    written = null;
+    setDraft(`rule ${name}`, null);
+    go("rules");
+  };
   const [isAdmin, isOperator] = [hasRole("admin"), hasRole("operator")];
   return ui.row(
     isAdmin && (enabled ? button("Disable", act("/disable")) : button("Enable", act("/enable"))),
@@ -129,14 +165,12 @@ function evaluations(trace, { message, reasons }) {
   ];
 }
 
-function versionTable({ name, version: current, versions }) {
-  const restore = (to) => async () => {
-    const { version } = await post(path(name, "/rollback"), { to });
-    written = { name, version };
-  };
+function versionTable({ name, enabled, version: current, versions }) {
+  const restore = (to) => () => post(path(name, "/rollback"), { to });
+  const standing = enabled ? "in force" : "disabled";
   const action = ({ version }) =>
     version === current
-      ? "in force"
+      ? standing
       : hasRole("admin") && button(`Roll back to ${version}`, restore(version));
   return ui.table("versions", versions.toReversed(), {
     Version: ui.numeric((one) => number(one.version)),

@@ -3,7 +3,7 @@
 import { lanes } from "../drawings/lanes.js";
 import { absent, get, request } from "../lib/api.js";
 import { moment } from "../lib/format.js";
-import { form, input } from "../lib/forms.js";
+import { draftForm, form, input } from "../lib/forms.js";
 import { go } from "../lib/route.js";
 import { hasRole } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
@@ -98,13 +98,31 @@ export function leaves(object, parents = []) {
 export function desiredForm(key) {
   const write = async ({ desired }) => {
     const isWhole = isUpdateDocument(desired);
-    const body = isWhole ? desired : `{"state":{"desired":${desired}}}`;
+    const body = isWhole ? desired : `{"state":{"desired":${asJson(desired)}}}`;
     const { version } = await shadowRequest("POST", key, body);
     const note = isWhole ? " The text was taken as a whole update document." : "";
     return `Version ${version} of ${title(key)} is on disk.${note}`;
   };
-  const attributes = { placeholder: '{"mode": "eco"}', required: true };
-  return form("Update", write, input("Desired values as JSON", "desired", attributes));
+  const attributes = { placeholder: 'mode=eco, or JSON such as {"mode": "eco"}', required: true };
+  const field = input("Desired values", "desired", attributes);
+  return draftForm(`desired ${title(key)}`, "Update", write, field);
+}
+
+/** Turns `motor.speed=1450` into an object. A value that is no JSON is a text. */
+function asJson(text) {
+  const [, path, value] = text.match(/^\s*([^\s={]+)\s*=\s*(.*?)\s*$/) ?? [];
+  if (!path) return text;
+  const nest = (inner, key) => `{${JSON.stringify(key)}:${inner}}`;
+  return path.split(".").reduceRight(nest, isJson(value) ? value : JSON.stringify(value));
+}
+
+function isJson(text) {
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
+  }
 }
 
 /** Whether the text is like `{"state":{"desired":…}}`. A lamp's `{"state":"on"}` is not. */

@@ -20,11 +20,16 @@ const TONES = {
 export async function load({ name, site, state, after }) {
   try {
     if (name) return { details: await get(`sites/${encodeURIComponent(name)}`) };
-    return { page: await get("sites", { site, state, after }) };
+    return { page: await get("sites", { site: selectorOf(site), state, after }) };
   } catch (error) {
     if (!(error instanceof Error && "status" in error && error.status === 400)) throw error;
     return { mistake: error.message };
   }
+}
+
+/** A plain word is the beginning of a name. */
+function selectorOf(text = "") {
+  return /^[\w.-]+$/.test(text.trim()) ? `${text.trim()}*` : text;
 }
 
 export function render({ details, page, mistake }, params) {

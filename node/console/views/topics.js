@@ -5,7 +5,7 @@ import { get, optional, post, remove } from "../lib/api.js";
 import { bytes, counted, exactTime, moment } from "../lib/format.js";
 import { button, checkbox, dangerButton, form, input, select } from "../lib/forms.js";
 import { currentRoute, go } from "../lib/route.js";
-import { hasRole, update } from "../lib/state.js";
+import { hasRole, now, update } from "../lib/state.js";
 import { FILTERS_MAX, setTail } from "../lib/stream.js";
 import * as ui from "../lib/widgets.js";
 
@@ -21,12 +21,17 @@ let opened = null;
 
 export async function load({ filter, after }) {
   // This request also checks the filter. A bad one would end the tail that all tabs share.
-  const page = await get("retained", { filter: filter ?? "#", after });
+  const page = await get("retained", { filter: filter ?? "#", after }).catch(withMistake);
   const { view, params } = currentRoute();
-  if (view !== "topics" || params.filter !== filter) return page;
+  if (page.mistake || view !== "topics" || params.filter !== filter) return page;
   if (!tail || tail.filter !== filter) follow(filter);
   await fillTree(tail.tree, filter ?? "#", page.retained);
   return page;
+}
+
+function withMistake(error) {
+  if (error.status !== 400) throw error;
+  return { mistake: error.message };
 }
 
 /** The history has the last values of recorded topics, also those of other nodes. */
@@ -54,9 +59,10 @@ export function leave() {
 }
 
 export function render(page, params) {
-  const tree = ui.card("Last values", tail.tree.render());
   const filter = input("Filter", "filter", { value: params.filter ?? "#", required: true });
   const chooser = form("Follow", (values) => go("topics", values), filter);
+  if (page.mistake) return [ui.card("Live messages", chooser, ui.banner("bad", page.mistake))];
+  const tree = ui.card("Last values", tail.tree.render());
   return [
     ui.columns(
       params.filter ? "even" : "wide-left",
@@ -113,7 +119,10 @@ function publishForm() {
 
 function retained({ retained, next }, { filter }) {
   const clear = ({ topic }) =>
-    dangerButton("Clear", `Clear ${topic}?`, () => remove("retained", { topic }));
+    dangerButton("Clear", `Clear ${topic}?`, async () => {
+      await remove("retained", { topic });
+      tail?.tree.remember({ topic, wall_ms: now(), payload_bytes: 0 });
+    });
   const table = ui.table("retained messages", retained, {
     Topic: (message) => message.topic,
     Payload: retainedPayload,

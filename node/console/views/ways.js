@@ -7,6 +7,7 @@ import { button, checkbox, form, input } from "../lib/forms.js";
 import { go } from "../lib/route.js";
 import { hasRole } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
+import { hasSites } from "../overview.js";
 
 export const RELOAD_S = 2;
 
@@ -33,6 +34,12 @@ export function render({ ways, watch, unanswered, chosen }, params) {
       "Recorded messages",
       search(params),
       recorder(watch, params),
+      hasSites() &&
+        ui.hint(
+          "The refusals at sites are not listed. ",
+          ui.code("outpost why CLIENT --site NAME"),
+          " has them.",
+        ),
       list(ways, chosen, params),
     ),
   ];

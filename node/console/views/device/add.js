@@ -12,6 +12,10 @@ import * as ui from "../../lib/widgets.js";
 const POLL_MS = 1_000;
 const CA_FILE = "outpost-ca.pem";
 
+export const SHADOW_NAMES = "A shadow needs a name of letters, digits, colons, _ and -.";
+
+export const canHaveShadow = (name) => /^[\w:-]{1,128}$/.test(name);
+
 export const devicePath = (name, tail = "") => `devices/${encodeURIComponent(name)}${tail}`;
 
 export function addDevice() {
@@ -39,6 +43,7 @@ export async function showKey({ name, client_id, key, warnings = [] }) {
   let progress = { message: null, heardMs: null, isConnected: false, refusal: null };
   const own = openDialog(`Connect ${name}`, () => [
     warnings.map((warning) => ui.banner("warn", warning)),
+    !canHaveShadow(name) && ui.banner("warn", `${name} can have no shadow. ${SHADOW_NAMES}`),
     h("p", {}, "Paste this on the device. The key is shown only now."),
     copyable("the lines", lines(endpoint, id, name, key)),
     ui.pairs([

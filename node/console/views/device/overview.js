@@ -22,7 +22,7 @@ const EVENTS_SHOWN = 6;
 export async function load(thing, params, previous) {
   const { name, node } = thing;
   const [history, shadow, hardware, events] = await Promise.all([
-    hasRole("operator") && loadPlots(thing, params, previous?.history).catch(withoutSeries),
+    loadPlots(thing, params, previous?.history).catch(withoutSeries),
     thing.has_shadow && shadowRequest("GET", { thing: name, name: null }).catch(optional),
     thing.protocol === "hardware" && get("cluster/hardware", { node }).catch(optional),
     loadEvents(thing),

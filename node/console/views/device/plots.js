@@ -29,8 +29,8 @@ export async function loadPlots(thing, params, previous) {
 }
 
 export function plots(thing, history, params) {
-  if (!history?.series) {
-    const note = history?.problem ?? "Values need the role operator.";
+  if (!history.series) {
+    const note = history.problem;
     const day = { since_ms: now() - DAY_MS, until_ms: now(), series: [], note };
     return ui.card("History", timeline(day, healthSpans(thing, now())));
   }

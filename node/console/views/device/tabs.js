@@ -2,16 +2,16 @@
 
 import { lanes } from "../../drawings/lanes.js";
 import { get, optional, post, put, remove } from "../../lib/api.js";
-import { h } from "../../lib/dom.js";
 import { moment } from "../../lib/format.js";
-import { button, dangerButton, form, input, names } from "../../lib/forms.js";
+import { button, dangerButton, draftForm, input, names, withWarnings } from "../../lib/forms.js";
 import { csvButton } from "../../lib/history.js";
 import { go } from "../../lib/route.js";
 import { hasRole } from "../../lib/state.js";
 import * as ui from "../../lib/widgets.js";
+import { askWhy } from "../../lib/why.js";
 import { sessionDetails } from "../client.js";
 import { conflicts, desiredForm, documentCard, loadShadow } from "../shadows.js";
-import { devicePath, refusalSentence, showKey } from "./add.js";
+import { SHADOW_NAMES, canHaveShadow, devicePath, refusalSentence, showKey } from "./add.js";
 
 const SESSIONS_MAX = 3;
 const ROLLOUTS_MAX = 10;
@@ -41,7 +41,7 @@ export const messages = {
 
 export const shadow = {
   async load({ name: thing }, params, previous) {
-    if (!/^[\w:-]{1,128}$/.test(thing)) return null;
+    if (!canHaveShadow(thing)) return null;
     const [{ shadows }, own] = await Promise.all([
       get("shadows", { prefix: thing }),
       loadShadow({ thing, name: params.shadow ?? null }, previous),
@@ -50,10 +50,7 @@ export const shadow = {
   },
 
   render(_thing, data, params) {
-    if (!data)
-      return [
-        ui.card("Shadow", ui.empty("A shadow needs a name of letters, digits, colons, _ and -.")),
-      ];
+    if (!data) return [ui.card("Shadow", ui.empty(SHADOW_NAMES))];
     const { key, shadow, why, nodes, named, unanswered } = data;
     const choice = ({ name }) =>
       ui.link(name ?? "Classic", "device", { ...params, shadow: name }, name === key.name);
@@ -77,11 +74,11 @@ export const connection = {
   async load({ name, node, client_ids }) {
     const ids = !node ? [] : client_ids.length > 0 ? client_ids.slice(0, SESSIONS_MAX) : [name];
     const session = (id) => get("cluster/client", { node, id }).catch(optional);
-    const [why, ...sessions] = await Promise.all([get("why", { name }), ...ids.map(session)]);
-    return { why, sessions: sessions.filter(Boolean) };
+    const [asked, ...sessions] = await Promise.all([askWhy(node, { name }), ...ids.map(session)]);
+    return { ...asked, sessions: sessions.filter(Boolean) };
   },
 
-  render({ node }, { why, sessions }) {
+  render({ node }, { why, note, sessions }) {
     if (sessions.length > 0)
       return sessions.flatMap((one) => sessionDetails(one, one.client_id, node));
     const recent = why.user.recent.length > 0 ? why.user.recent : why.client.recent;
@@ -90,7 +87,11 @@ export const connection = {
       Event: refusalSentence,
     });
     return [
-      ui.card("Connection", ui.hint("No node that answers has a session of this device."), table),
+      ui.card(
+        "Connection",
+        note ?? ui.hint("No node that answers has a session of this device."),
+        table,
+      ),
     ];
   },
 };
@@ -125,14 +126,18 @@ function justBefore(name) {
 }
 
 export const access = {
-  load: ({ name, credential }) => get("why", { name: credential?.client_id ?? name }),
+  load: ({ name, credential, node }) => askWhy(node, { name: credential?.client_id ?? name }),
 
-  render({ name, credential }, { client }) {
-    const rules = ui.table("rules about this device", client.rules ?? [], { Rule: ui.code });
+  render({ name, credential }, { why, node, note }) {
+    const { client } = why;
+    const rules =
+      client.login || client.rules?.length > 0
+        ? ui.table("rules about this device", client.rules ?? [], { Rule: ui.code })
+        : ui.empty(`${node} has seen no login of this device, and so cannot tell its rules.`);
     const login = credential ? loginOf(credential) : ui.hint(`${name} has no key of its own.`);
     return [
       ui.card("Login", login),
-      ui.cardWith("Access rules", ui.link("All rules", "access"), rules),
+      ui.cardWith("Access rules", ui.link("All rules", "access"), note, rules),
     ];
   },
 };
@@ -152,17 +157,18 @@ function loginOf({ name, state, roles, client_id, until, source, peer }) {
       {},
       JSON.stringify({ roles: names(roles) }),
     );
-    return [`The roles of ${name} are changed.`, ...(answer.warnings ?? [])].join(" ");
+    return withWarnings(`The roles of ${name} are changed.`, answer);
   };
   const send = (verb) => () => post(devicePath(name, `/${verb}`));
   const question = `Remove ${name} with its keys, shadows, retained messages and jobs? A new key would keep them.`;
   const destroy = () => remove(devicePath(name)).then(() => go("devices"));
   return [
     facts,
-    h(
-      "div",
-      { key: name },
-      form("Save roles", setRoles, input("Roles", "roles", { value: roles.join(", ") })),
+    draftForm(
+      `roles ${name}`,
+      "Save roles",
+      setRoles,
+      input("Roles", "roles", { value: roles.join(", ") }),
     ),
     ui.row(
       dangerButton("New key", `Revoke the key of ${name}, and make a new one?`, () =>
