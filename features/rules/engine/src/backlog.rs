@@ -103,20 +103,21 @@ impl Progress {
         }
     }
 
-    /// For a rule that has come to the entries of `arrived_ms`. A site that is up to date now may have linked after that time, and
-    /// its backlog then lies further down in the rule's queue.
+    /// For a rule that has come to the entries of `arrived_ms`, and may lack those of the last `lag_ms`. A site that is up to date
+    /// now may have linked after that place in the queue, and its backlog then lies further down.
     pub fn reached_in_queue_ms(
         &self,
         sources: Sources,
-        arrived_ms: u64,
+        (arrived_ms, lag_ms): (u64, u64),
         now_ms: u64,
         waits: &Waits<'_>,
     ) -> u64 {
-        let by_now_ms = self.reached_ms(sources, now_ms, waits);
+        let by_now_ms = self.reached_ms(sources, now_ms, waits).saturating_sub(lag_ms);
+        let place_ms = arrived_ms.min(now_ms.saturating_sub(lag_ms));
         match sources {
-            Sources::Node(node) if arrived_ms < now_ms && waits.sites.contains_key(&node) => {
+            Sources::Node(node) if place_ms < now_ms && waits.sites.contains_key(&node) => {
                 let link = waits.sites.get(&node);
-                by_now_ms.min(self.of_node(node, link, arrived_ms, (waits.away_ms)(node)))
+                by_now_ms.min(self.of_node(node, link, place_ms, (waits.away_ms)(node)))
             }
             _ => by_now_ms,
         }
@@ -237,8 +238,12 @@ mod tests {
             is_shared: false,
             away_ms: &|_| 2 * HOUR_MS,
         };
-        let at = |ms| progress.reached_in_queue_ms(Sources::Node(SITE), ms, 89_000, &waits);
-        assert_eq!([31_000, 34_000, 50_000, 89_000].map(at), [23_000, 23_000, 45_000, 84_000]);
+        let at = |place| progress.reached_in_queue_ms(Sources::Node(SITE), place, 89_000, &waits);
+        let entries = [31_000, 34_000, 50_000, 89_000].map(|arrived_ms| at((arrived_ms, 0)));
+        assert_eq!(entries, [23_000, 23_000, 45_000, 84_000]);
+        // Between two pages of the queue, the rule has no entry, and only its lag tells its place.
+        let between_pages = [57_000, 39_000].map(|lag_ms| at((89_000, lag_ms)));
+        assert_eq!(between_pages, [23_000, 45_000]);
     }
 
     fn reached(progress: &Progress, sources: Sources, link: Link, now_ms: u64) -> u64 {

@@ -74,9 +74,10 @@ impl Turn<'_, '_> {
         while !self.is_over() {
             let (progress, gathering) = (&self.rule.progress, &self.rule.gathering);
             let reached_ms = |sources| {
-                let lag_ms = lag_ms + gathering.wait_ms(sources, program.plan.has_one_group());
-                let reached_ms = progress.reached_in_queue_ms(sources, wall_ms, now_ms, &waits);
-                reached_ms.saturating_sub(lag_ms).min(wall_ms)
+                let wait_ms = gathering.wait_ms(sources, program.plan.has_one_group());
+                let place = (wall_ms, lag_ms);
+                let reached_ms = progress.reached_in_queue_ms(sources, place, now_ms, &waits);
+                reached_ms.saturating_sub(wait_ms).min(wall_ms)
             };
             let closed =
                 self.round.judge.window(program, &mut self.rule.state, (wall_ms, &reached_ms));
